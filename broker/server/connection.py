@@ -61,6 +61,7 @@ class Connection(asyncio.BufferedProtocol):
         "context",
         "is_closing",
         "last_request_at",
+        "last_waited_at",
         "listener_name",
         "local_host",
         "local_port",
@@ -95,6 +96,8 @@ class Connection(asyncio.BufferedProtocol):
         self.repeated: Repeated | None = None
         #: When the last whole request came, or the connection was made, in monotonic seconds.
         self.last_request_at = 0.0
+        #: When the listener last saw the client wait for an answer. Time spent waiting doesn't count as idle.
+        self.last_waited_at = 0.0
         self.is_closing = False
         #: Called when the connection is lost, so that a request that waits for records stops waiting.
         self.when_lost: Callable[[], None] | None = None

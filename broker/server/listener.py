@@ -274,7 +274,9 @@ class Listener:
                 quiet_s = now_s - connection.last_request_at
                 if quiet_s > HANG_UP_AFTER_S and connection.is_abandoned:
                     connection.abort()
-                elif quiet_s > idle_s:
+                elif connection.outgoing.has_unanswered and not connection.outgoing.is_sending:
+                    connection.last_waited_at = now_s
+                elif min(quiet_s, now_s - connection.last_waited_at) > idle_s:
                     self._close_idle(connection)
             if self.memory.is_short:
                 self._drop_slowest(now_s)
@@ -304,7 +306,7 @@ class Listener:
     def _close_idle(self, connection: Connection) -> None:
         if connection.outgoing.is_sending:
             connection.cut_off("it doesn't read its answers")
-        elif connection.is_mid_frame and not connection.outgoing.has_unanswered:
+        elif connection.is_mid_frame:
             connection.cut_off(f"a request was begun and not finished in {self.limits.idle_ms} ms")
-        elif not connection.outgoing.has_unanswered:
+        else:
             connection.abort()

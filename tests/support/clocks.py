@@ -15,3 +15,12 @@ class MovedClock:
         return self.ms
 
     monotonic = staticmethod(time.monotonic)
+
+
+class StoppedClock(MovedClock):
+    """A clock on which nothing times out until the test moves ``seconds``."""
+
+    seconds = 1000.0
+
+    def monotonic(self) -> float:
+        return self.seconds

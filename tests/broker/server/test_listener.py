@@ -10,7 +10,7 @@ import struct
 from pathlib import Path
 
 import pytest
-from support.clocks import MovedClock
+from support.clocks import StoppedClock
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
@@ -67,8 +67,7 @@ def test_a_connection_that_ends_makes_room_for_another(tmp_path: Path) -> None:
 
 def test_many_refused_connections_are_one_line_a_second(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        clock = MovedClock()
-        clock.monotonic = lambda: 1000.0  # type: ignore[method-assign]
+        clock = StoppedClock()
         async with running_node(tmp_path, clock=clock, max_connections=1) as node, await Wire.to(node) as first:
             await create_topic(first, "t")
             first.send(fetch("t", 0, max_wait_ms=60_000), 12)
@@ -131,8 +130,7 @@ def test_a_client_that_leaves_without_its_answer_is_no_log_line(
 
 def test_a_stop_goes_by_real_time_though_the_nodes_clock_stands_still(tmp_path: Path) -> None:
     async def scenario() -> None:
-        clock = MovedClock()
-        clock.monotonic = lambda: 1000.0  # type: ignore[method-assign]
+        clock = StoppedClock()
         async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as deaf:
             await create_topic(deaf, "t")
             for _ in range(30):
@@ -147,13 +145,24 @@ def test_a_stop_goes_by_real_time_though_the_nodes_clock_stands_still(tmp_path: 
     asyncio.run(scenario())
 
 
-def test_a_waiting_fetch_is_no_idle_connection(tmp_path: Path) -> None:
+def test_the_time_that_a_client_waits_for_an_answer_does_not_count_as_idle(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with running_node(tmp_path, connections_max_idle_ms=100) as node, await Wire.to(node) as wire:
+        clock = StoppedClock()
+        async with running_node(tmp_path, clock=clock, connections_max_idle_ms=40) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
-            data = only_partition(await wire.ask(fetch("t", 0, max_wait_ms=500), 12))
-            assert (data.error_code, found_in(data)) == (0, [])
+            wire.send(poll := fetch("t", 0, max_wait_ms=60_000), 12)
+            await until(lambda: node.services.waiting_fetches)
+            async with await Wire.to(node) as idle:
+                await idle.ask(HELLO, 3)
+                clock.seconds += 1
+                assert await idle.is_closed_by_peer()
+            async with await Wire.to(node) as producer:
+                await producer.ask(produce("t", batch_of(b"x")), 9)
+            assert len(found_in(only_partition(await wire.receive(poll, 12)))) == 1
+            assert await wire.is_silent(0.05)
             assert (await wire.ask(HELLO, 3)).error_code == 0
+            clock.seconds += 1
+            assert await wire.is_closed_by_peer()
 
     asyncio.run(scenario())
 
@@ -183,12 +192,18 @@ def test_a_client_that_doesnt_read_its_answers_is_dropped_in_time(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
-        async with running_node(tmp_path, connections_max_idle_ms=200) as node, await Wire.to(node) as deaf:
+        clock = StoppedClock()
+        async with (
+            running_node(tmp_path, clock=clock, connections_max_idle_ms=200) as node,
+            await Wire.to(node) as deaf,
+        ):
             await create_topic(deaf, "t")
             for _ in range(30):
                 await deaf.ask(produce("t", batch_of(bytes(1_000_000))), 9)
             deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
             deaf.send(fetch("t", 0, partition_max_bytes=1 << 25, max_bytes=1 << 25), 12)
+            await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
+            clock.seconds += 1
             await until(lambda: not node.listener.connections)
             assert "it doesn't read its answers" in warnings(caplog)[0]
 
@@ -258,8 +273,7 @@ def test_unread_answers_above_the_limit_cost_those_who_asked_the_longest_ago(
 
 def test_a_flood_of_what_is_no_request_is_no_flood_of_lines(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
-        clock = MovedClock()
-        clock.monotonic = lambda: 1000.0  # type: ignore[method-assign]
+        clock = StoppedClock()
         async with running_node(tmp_path, clock=clock) as node:
             for _ in range(3 * listener.CLOSING_LINES_PER_S):
                 async with await Wire.to(node) as wire:
