@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import os
 import re
 import shutil
 import subprocess
@@ -22,6 +23,8 @@ RUN_TIMEOUT_S = 100
 BUILD_TIMEOUT_S = 600
 #: Status of a ``build.sh`` that couldn't fetch what it needs.
 NOT_FETCHED = 3
+#: Programs start on other threads while pytest changes the environment. Reading it at that moment fails with EFAULT.
+ENVIRONMENT = dict(os.environ)
 
 
 class NotHere(Exception):
@@ -150,6 +153,7 @@ def measured(command: list[str], bootstrap: str, *feature: str) -> Outcome:
     try:
         done = subprocess.run(
             [*command, bootstrap, *feature],
+            env=ENVIRONMENT,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
