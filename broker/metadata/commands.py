@@ -322,7 +322,6 @@ def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) 
     if not 0 <= version < len(kind.levels) or kind.levels[version] > feature_level:
         raise UnreadableCommand(f"there is no {name} of version {version} at feature level {feature_level}")
     try:
-        command: Command
         if len(payload) < LONG_COMMAND_BYTES:
             command, end = codec(kind.command, version).decode(payload, _PREFIX.size)
         else:
@@ -331,4 +330,5 @@ def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) 
         raise UnreadableCommand(f"a {name} command is malformed: {error}") from error
     if end != len(payload):
         raise UnreadableCommand(f"a {name} command has {len(payload) - end} bytes too many")
-    return command
+    decoded: Command = command
+    return decoded
