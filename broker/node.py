@@ -154,7 +154,10 @@ class Node:
             self.me, self.image, self.settings, self.store, self.rollovers, self.turns, self.hand_overs
         )
         self.remote_reads = self.store.shared.elsewhere = RemoteReads(self.cluster.ask)
-        requested_rollovers = RequestedRollovers(self.me, self.image, self.led, self.rollovers, self.cluster.ask)
+        self._gathering = Gathering(self.me, self.settings, self.image, self.turns, lambda: self._copies)
+        requested_rollovers = RequestedRollovers(
+            self.me, self.image, self.proposer, self.led, self.rollovers, self._gathering, self.cluster.ask
+        )
         self.cluster.answer(requested_rollovers.answers)
         self.cluster.answer(lambda: self._own_activity.answers())
         self._emptying: Emptying | None = None
@@ -182,7 +185,6 @@ class Node:
         self.monitor = Monitor(self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers)
         self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.turns)
         self.cleaner = Cleaner(self.settings, self.clock, self.image, self.proposer, self.store, self.led, self.metrics)
-        self._gathering = Gathering(self.me, self.settings, self.image, self.turns, lambda: self._copies)
         self.listener = Listener(
             CLIENT_LISTENER,
             self._dispatcher,
@@ -310,7 +312,7 @@ class Node:
         if self.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
             from walrusmq.broker.partitions.handing_on import hand_on
 
-            await hand_on(self.led, self.rollovers, self.store, self.turns, self.clock.now_ms())
+            await hand_on(self.led, self.rollovers, self._gathering, self.store, self.turns, self.clock.now_ms())
         self.is_serving = False
         self.listener.stop_accepting()
         self.services.end_waits()

@@ -85,10 +85,9 @@ class LogConfig:
         return self.compaction is not None
 
     @property
-    def can_move(self) -> bool:
-        """Whether another node may lead the next segment: not where the cleaner needs all segments on one node, nor
-        that of a coordinator."""
-        return self.compaction is None and not self.is_reserved
+    def travels(self) -> bool:
+        """Whether full segments go round the nodes. Compaction and coordinators need all of theirs on one."""
+        return self.rotates and self.compaction is None and not self.is_reserved
 
     @property
     def looks_inside(self) -> bool:

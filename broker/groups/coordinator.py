@@ -43,7 +43,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.groups")
 
 #: How long until a partition that couldn't be read is tried again.
-LOAD_AGAIN_S = 5.0
+LOAD_AGAIN_S = 0.2
+#: That wait doubles up to this one.
+LONGEST_LOAD_PAUSE_S = 5.0
 MS_PER_MINUTE = 60_000
 
 
@@ -300,42 +302,47 @@ class GroupCoordinator:
     async def _load_all(self, partitions: Sequence[Partition]) -> None:
         """Load one after the other, so that the first groups are there early."""
         for partition in partitions:
-            if not await self._load(partition):
+            try:
+                await self._load(partition)
+            except KafkaError as error:  # a segment may be on its way from the last coordinator
+                logger.info("%s can't be read yet: %s", partition, error)
                 self._tasks.run(self._load_later(partition), f"loading {partition} again")
         self.committed.sweep()
 
     async def _load_later(self, partition: Partition) -> None:
         """Try again until it can be read."""
+        pause_s = LOAD_AGAIN_S
         while True:
-            await asyncio.sleep(LOAD_AGAIN_S)
-            if await self._load(partition):
+            await asyncio.sleep(pause_s)
+            try:
+                await self._load(partition)
+            except KafkaError as error:
+                logger.error("%s can't be read, its groups are unavailable (%s): trying again", partition, error)
+                pause_s = min(2 * pause_s, LONGEST_LOAD_PAUSE_S)
+            else:
                 self.committed.sweep()
                 return
 
-    async def _load(self, partition: Partition) -> bool:
-        """Take over what a partition has; False if it can't be read now."""
+    async def _load(self, partition: Partition) -> None:
+        """Take over a partition's groups and offsets. Raises KafkaError if it can't be read now."""
         async with self._one_by_one:
-            return await self._take_over(partition)
+            await self._take_over(partition)
 
-    async def _take_over(self, partition: Partition) -> bool:
+    async def _take_over(self, partition: Partition) -> None:
         groups: dict[str, GroupMetadataValue | None] = {}
-        try:
-            async for key, value in self._log.read(partition):
-                if partition.topic_id != self._topic_id:
-                    return True  # deleted meanwhile, and everything with it
-                if isinstance(key, OffsetCommitKey):
-                    assert value is None or isinstance(value, OffsetCommitValue)
-                    self.committed.take_stored(key, value)
-                    groups.setdefault(key.group, None)
-                else:
-                    assert value is None or isinstance(value, GroupMetadataValue)
-                    groups[key.group] = value
-        except KafkaError as error:
-            logger.error("%s can't be read, its groups are unavailable (%s): trying again", partition, error)
-            return False
+        async for key, value in self._log.read(partition):
+            if partition.topic_id != self._topic_id:
+                return  # deleted meanwhile, and everything with it
+            if isinstance(key, OffsetCommitKey):
+                assert value is None or isinstance(value, OffsetCommitValue)
+                self.committed.take_stored(key, value)
+                groups.setdefault(key.group, None)
+            else:
+                assert value is None or isinstance(value, GroupMetadataValue)
+                groups[key.group] = value
         async for group_id, group in self._turns.each(groups.items()):
             if partition.topic_id != self._topic_id:
-                return True
+                return
             if group is not None:
                 self._groups[group_id] = Group.restored(group_id, group, self._limits, self.now_ms())
                 self.act(self._groups[group_id])
@@ -343,7 +350,6 @@ class GroupCoordinator:
                 self._make(group_id, "")
         if not partition.is_gone:
             self._log.loading.discard(partition.index)
-        return True
 
     async def _expire(self) -> None:
         while True:

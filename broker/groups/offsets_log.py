@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
@@ -41,7 +42,7 @@ logger = logging.getLogger("walrusmq.groups")
 
 #: Read at a time while loading.
 LOAD_BYTES = 1 << 16
-#: How long loading waits for an index that is being made again, or for a disk that refuses.
+#: The longest wait between two reads, while an index is rebuilt or another node sends the records.
 LOAD_RETRY_S = 0.1
 
 #: What Kafka's coordinator makes of an append's error: clients look the coordinator up again, or ask again.
@@ -197,7 +198,7 @@ class OffsetsLog:
         while offset < end_offset and not partition.is_gone:
             data = self._read_piece(partition, offset)
             if data is None:
-                await asyncio.sleep(LOAD_RETRY_S)
+                await _changed(partition)
                 continue
             async for batch in self._turns.each(decode_batches(data)):
                 async for record in self._turns.each(batch.records):
@@ -221,6 +222,22 @@ class OffsetsLog:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
         finally:
             handle.unpin()
+
+
+async def _changed(partition: Partition) -> None:
+    """Wait until a read that gave nothing is worth repeating."""
+    changed = asyncio.Event()
+
+    def wake(_: Partition) -> None:
+        changed.set()
+
+    partition.watch(wake)
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOAD_RETRY_S):
+                await changed.wait()
+    finally:
+        partition.unwatch(wake)
 
 
 class _Wait:

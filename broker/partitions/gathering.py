@@ -1,7 +1,8 @@
 """Sealed segments of compacted partitions go to the leader: keys can be compared only where all of them are.
 
-A topic can become compacted after its segments have gone round the nodes. So each node sends what it holds of such a
-partition to the node that leads it, as whole files (see `segment_copies`). Until then that one doesn't compact it.
+A topic can become compacted after its segments have gone round the nodes, and a partition moves when its node is
+drained. So each node sends what it holds of such a partition to the leader, as whole files (see `segment_copies`).
+The leader compacts it once they have all arrived.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.placement import is_compacted
-from walrusmq.broker.runtime.tasks import end_task
+from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.segments.held_segments import HeldSegment
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
+    from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.cleaner")
 
@@ -43,16 +45,23 @@ class Gathering:
         self._image = image
         self._turns = turns
         self._copies = copies
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(logger)
         self._problem = ""
 
     def start(self) -> None:
         """Begin to look."""
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="gathering")
+        self._tasks.run(self._run(), "gathering")
+
+    def send_now(self, partition: Partition) -> None:
+        """Start sending the segments of a compacted partition that has just moved to another node."""
+        topic = self._image.topics.get(partition.topic_id)
+        if topic is not None:
+            sending = self._send(topic, partition.index, topic.partitions[partition.index])
+            self._tasks.run(sending, f"sending {partition} to its leader")
 
     async def stop(self) -> None:
         """Leave a copy that is under way where it is, and send nothing more."""
-        await end_task(self._task)
+        await self._tasks.end()
 
     async def _run(self) -> None:
         while True:

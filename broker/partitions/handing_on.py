@@ -9,6 +9,7 @@ from walrusmq.broker.partitions.hand_overs import PASS_ON_S
 from walrusmq.broker.runtime.turns import Turns, batches
 
 if TYPE_CHECKING:
+    from walrusmq.broker.partitions.gathering import Gathering
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.segments.partition import Partition
@@ -23,7 +24,9 @@ TELL_S = PASS_ON_S + 0.05
 """How long clients have to hear of the next leader: some only do so from the error that comes at the end."""
 
 
-async def hand_on(led: LedPartitions, rollovers: Rollovers, store: SegmentStore, turns: Turns, now_ms: int) -> None:
+async def hand_on(
+    led: LedPartitions, rollovers: Rollovers, gathering: Gathering, store: SegmentStore, turns: Turns, now_ms: int
+) -> None:
     """Have other nodes lead the partitions that are in use, as far as they can move."""
     in_use = [each async for each in turns.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
     if not in_use:
@@ -34,11 +37,16 @@ async def hand_on(led: LedPartitions, rollovers: Rollovers, store: SegmentStore,
         if left_s <= 0:
             break
         await asyncio.wait([rollovers.begin(each, "drain") for each in partitions], timeout=left_s)
+    for partition in in_use:
+        if partition.config.is_reserved:
+            gathering.send_now(partition)
     await asyncio.sleep(TELL_S)
 
 
 def _may_move(partition: Partition) -> bool:
-    return partition.is_open and partition.config.can_move and partition.config.rotates
+    """Groups move too. Other compacted topics stay: every restart would copy all their segments."""
+    config = partition.config
+    return partition.is_open and (config.travels or (config.is_reserved and config.rotates))
 
 
 def _is_in_use(partition: Partition, store: SegmentStore, now_ms: int) -> bool:

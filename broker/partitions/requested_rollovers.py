@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.metadata.proposer import Proposer
+    from walrusmq.broker.partitions.gathering import Gathering
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.broker.partitions.rollovers import Rollovers
@@ -35,10 +37,21 @@ ASK_TIMEOUT_MS = 12_000
 class RequestedRollovers:
     """Used on the event loop."""
 
-    def __init__(self, me: Identity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, ask: Ask) -> None:
+    def __init__(
+        self,
+        me: Identity,
+        image: ClusterImage,
+        proposer: Proposer,
+        led: LedPartitions,
+        rollovers: Rollovers,
+        gathering: Gathering,
+        ask: Ask,
+    ) -> None:
         self._me = me
         self._image = image
+        self._proposer = proposer
         self._led = led
+        self._gathering = gathering
         self._rollovers = rollovers
         self._ask = ask
 
@@ -74,6 +87,7 @@ class RequestedRollovers:
     async def _answer(self, request: RollOverRequest, peer: Peer) -> RollOverResponse:
         reason = RolloverReason.REBALANCE if request.reason == RolloverReason.REBALANCE else RolloverReason.MANUAL
         await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+        await self._proposer.others_have_applied()  # the node that asked may not have heard of the rollover yet
         return RollOverResponse()
 
     async def _roll_over_here(self, topic_id: bytes, index: int, next_leader: int, reason: RolloverReason) -> None:
@@ -82,10 +96,8 @@ class RequestedRollovers:
             raise self._led.why_not_led(topic_id, index)
         wanted = None if next_leader == ANY_NODE else next_leader
         drains = is_draining(self._image, self._me.node_id)
-        if (drains or wanted is not None) and not partition.config.can_move:
-            raise PolicyViolation(f"{partition} can't move yet: compacted and internal topics stay on their nodes")
-        if reason is RolloverReason.REBALANCE and not partition.config.rotates:
-            raise PolicyViolation(f"{partition} stays where it is: walrus.rotation is off")
+        if reason is RolloverReason.REBALANCE and not partition.config.travels:
+            raise PolicyViolation(f"{partition} stays where it is: it is pinned, compacted or internal")
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), wanted)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)
         if not rollover.done():
@@ -98,3 +110,5 @@ class RequestedRollovers:
                 f"node {wanted} didn't take the next segment, node {leader} leads it: the log of node"
                 f" {self._me.node_id} says why"
             )
+        if partition.config.compaction is not None:
+            self._gathering.send_now(partition)

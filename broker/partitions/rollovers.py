@@ -1,4 +1,4 @@
-"""Rollovers: seal the open segment at an exact end, have the metadata log record it, open the next (design §2)."""
+"""Rollovers: seal the open segment at an exact end, have the metadata log record it, open the next."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ RETRY_S = 0.25
 #: How long a node has to say whether it leads the next segment; producers wait meanwhile.
 OFFER_TIMEOUT_MS = 500
 #: Reasons for which the next segment opens on the next node. After others it stays where it was.
-ROTATING = frozenset({"entries", "bytes", "age", "manual", "drain", "rebalance"})
+ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 
 
 class Rollovers:
@@ -130,14 +130,12 @@ class Rollovers:
 
     def _candidates(self, partition: Partition, reason: str, wanted: int | None) -> Sequence[int]:
         """The nodes that may lead the next segment, in the order in which they are asked."""
-        me, can_move = self._me.node_id, partition.config.can_move
-        if reason == "leaving" or (reason == "drain" and can_move and wanted is None):
-            return spread_over_others(self._image, me, partition.topic_id, partition.index)
-        if reason not in ROTATING or not can_move:
-            return ()
-        if wanted is not None:
+        me = self._me.node_id
+        if wanted is not None and reason != "recovery":
             return (wanted,)
-        return next_round_the_ring(self._image, me) if partition.config.rotates else ()
+        if reason in ("leaving", "drain"):
+            return spread_over_others(self._image, me, partition.topic_id, partition.index)
+        return next_round_the_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
         """The first of these nodes that takes the next segment; this one where no other does."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from support.broker_process import BrokerProcess
 from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
@@ -256,22 +256,29 @@ def test_a_removal_that_the_controllers_death_cuts_short_ends_the_same_everywher
                 eventually(lambda each=each: members(nodes, each) == [{1, 2, 3}] * 3)  # type: ignore[misc]
 
 
-def test_a_drained_node_leads_nothing_that_can_move_until_it_restarts(tmp_path: Path) -> None:
+def test_a_drained_node_leads_nothing_until_it_restarts(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         drain = ("node", "drain", "2", "--bootstrap", nodes.nodes[1].bootstrap)
         admin = nodes.admin(1)
         for name, config in {"orders": {"walrus.rotation": "off"}, "latest": {"cleanup.policy": "compact"}}.items():
             admin.create_topics([NewTopic(name, 3, 1, config=config)])[name].result(PATIENCE_S)
+        groups = [f"group-{number}" for number in range(6)]
+        for group in groups:
+            offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("orders", 0, 7)])
+            admin.alter_consumer_group_offsets([offsets])[group].result(PATIENCE_S)
         drained = command(*drain)
         assert (drained.returncode, drained.stderr) == (0, "")
-        assert "node 2 still leads 1 partition(s) of compacted or internal topics" in drained.stdout
+        assert "node 2 leads nothing: it can stop" in drained.stdout
         create(nodes, "later", 6)
-        admin.delete_topics(["latest"])["latest"].result(PATIENCE_S)
         assert command(*drain).stdout.startswith("node 2 leads nothing: it can stop")
         led = {each.leader for topic in nodes.metadata(1).topics.values() for each in topic.partitions.values()}
         assert led == {1, 3}
         assert shown(nodes, 3)[2]["state"] == "draining"
         assert nodes.nodes[2].stop() == 0
+        admin = nodes.admin(1)
+        for group in groups:
+            found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(PATIENCE_S)
+            assert [each.offset for each in found.topic_partitions] == [7]
         nodes.nodes[2].start()
         eventually(lambda: shown(nodes, 3)[2]["state"] == "live")
         create(nodes, "last", 1)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
 from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING
@@ -15,6 +17,8 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponseTopic,
+    TopicRequest,
 )
 from walrusmq.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
@@ -30,13 +34,16 @@ VERSION = 0
 BROKER = 4
 SET, DELETE = 0, 1
 SETTING = "node.draining"
+OFFSETS_TOPIC = "__consumer_offsets"
+OFFSETS_TIMEOUT_S = 120
+POLL_S = 0.1
 
 Partition = tuple[str, int]
 """Its topic and its number."""
 
 
 async def drain(node_id: int, admin: Admin, *, is_cancelled: bool) -> None:
-    """Drain a node, or end that. Raises Failed if something stays on it that could move."""
+    """Drain a node, or end that. Raises Failed if something stays on it."""
     if is_cancelled:
         await _set_draining(node_id, admin, is_draining=False)
         click.echo(f"node {node_id} leads new partitions again")
@@ -46,22 +53,24 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool) -> None:
 
 async def _drain(node_id: int, admin: Admin) -> None:
     await _set_draining(node_id, admin, is_draining=True)
-    staying: set[Partition] = set()
-    while leaving := await _led_by(node_id, admin) - staying:
+    while leaving := await _led_by(node_id, admin):
         click.echo(f"node {node_id} hands over {len(leaving)} partition(s)")
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
-                if refused.error_code != ErrorCode.POLICY_VIOLATION:
-                    raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")
-                staying.add((topic, refused.partition_index))
-    if staying:
-        topics = ", ".join(sorted({topic for topic, _ in staying}))
-        click.echo(
-            f"node {node_id} still leads {len(staying)} partition(s) of compacted or internal topics, which can't move "
-            f"yet: {topics}. While the node is down, their clients wait. All other partitions have moved."
-        )
-    else:
-        click.echo(f"node {node_id} leads nothing: it can stop. It takes part again when it has restarted.")
+                raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")
+    await _wait_for_offsets(node_id, admin)
+    click.echo(f"node {node_id} leads nothing: it can stop. It takes part again when it has restarted.")
+
+
+async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
+    """Wait until the node has sent its committed offsets to the groups' new coordinators. Raises Failed."""
+    for _ in range(int(OFFSETS_TIMEOUT_S / POLL_S)):
+        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=OFFSETS_TOPIC)], include_segments=True)
+        partitions = [each async for topic in _pages(request, admin) for each in topic.partitions]
+        if not any(node_id in segment.members for each in partitions for segment in each.segments):
+            return
+        await asyncio.sleep(POLL_S)
+    raise Failed(f"node {node_id} is still copying committed offsets to the others: check its log, then drain it again")
 
 
 async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:
@@ -87,12 +96,21 @@ async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> Non
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
-    led: set[Partition] = set()
-    request = DescribeTopicPartitionsRequest(topics=[])
+    return {
+        (topic.name or "", each.partition_index)
+        async for topic in _pages(DescribeTopicPartitionsRequest(topics=[]), admin)
+        for each in topic.partitions
+        if each.leader_id == node_id
+    }
+
+
+async def _pages(
+    request: DescribeTopicPartitionsRequest, admin: Admin
+) -> AsyncIterator[DescribeTopicPartitionsResponseTopic]:
     while True:
         response: DescribeTopicPartitionsResponse = await admin.ask(request, version=VERSION)
         for topic in response.topics:
-            led |= {(topic.name or "", each.partition_index) for each in topic.partitions if each.leader_id == node_id}
+            yield topic
         if response.next_cursor is None:
-            return led
+            return
         request.cursor = response.next_cursor

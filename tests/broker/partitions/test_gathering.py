@@ -116,3 +116,21 @@ def test_a_segment_that_two_want_to_send_is_sent_once(tmp_path: Path) -> None:
             assert len(await read(one)) == 12
 
     asyncio.run(scenario())
+
+
+def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with three_nodes(tmp_path, **SETTINGS) as nodes:
+            await write(nodes)
+            one, two, three = nodes
+            before = await read(one)
+            await compact(one)
+            await until(lambda: one.metrics.compactions > 0)
+            topic = three.image.topics_by_name["t"]
+            await three.services.requested_rollovers.roll_over(topic.id, 0, 2)
+            assert topic.partitions[0].open.leader == 2, "the node that was asked knows of the move when it answers"
+            await until(lambda: two.metrics.compactions > 0)
+            assert holders(two) == {2}
+            assert await read(two) == sorted({record[1]: record for record in before}.values())
+
+    asyncio.run(scenario())

@@ -1,0 +1,43 @@
+"""A node that stops hands its busy groups to another coordinator first."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, create_topic, until
+from support.embedded_clusters import leading, three_nodes
+from support.group_members import commit, committed, loaded, make_coordinator, stable_member
+
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.partitions import handing_on, rollovers
+
+
+def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
+    monkeypatch.setattr(handing_on, "ROLLOVERS_S", 10.0)
+    monkeypatch.setattr(handing_on, "TELL_S", 2.0)
+
+    async def scenario() -> None:
+        async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
+            async with await Wire.to(nodes[0]) as wire:
+                await make_coordinator(wire)
+                await create_topic(wire, "t")
+            first = leading(nodes, OFFSETS_TOPIC)
+            async with await Wire.to(first) as wire:
+                member = await stable_member(wire, "g")
+                assert await commit(wire, "simple", 7) == 0
+            await first.stop()
+            second = leading([node for node in nodes if node is not first], OFFSETS_TOPIC)
+            (partition,) = second.image.topics_by_name[OFFSETS_TOPIC].partitions
+            await until(lambda: [facts.members for facts in partition.sealed] == [(second.node_id,)])
+            await loaded(second)
+            async with await Wire.to(second) as wire:
+                assert await member.heartbeat(wire) == 0
+                assert await committed(wire, "simple") == (7, "")
+                assert await commit(wire, "simple", 8) == 0
+
+    asyncio.run(scenario())
