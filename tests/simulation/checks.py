@@ -74,6 +74,7 @@ class Checks:
         """The one of the greatest term that has led."""
         self.disks = disks
         self.make_image: Callable[[], Image] = Image
+        self._replayed: list[Image] = []
         self.on_committed: Callable[[Entry], None] = lambda _: None
         """Other checks see each entry when it is committed."""
         self._statistics = statistics
@@ -239,9 +240,13 @@ class Checks:
             raise Violation(ACKNOWLEDGED_KEPT, f"node {member.node_id} lacks {sorted(missing)}")
 
     def image_at(self, index: int) -> Image:
-        """What applying the entries up to this one makes."""
-        image = self.make_image()
-        for at in range(1, index + 1):
+        """What applying the entries up to this one makes. Valid until the next call, which may continue from it."""
+        earlier = [image for image in self._replayed if image.applied_index <= index]
+        image = max(earlier, key=lambda each: each.applied_index, default=None)
+        if image is None:
+            image = self.make_image()
+            self._replayed.append(image)
+        for at in range(image.applied_index + 1, index + 1):
             entry = self.committed[at].entry
             image.apply(at, decode_command(entry.payload) if entry.kind == KIND_COMMAND else None)
         return image
