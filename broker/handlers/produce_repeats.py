@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.waits import Deferred
+from walrusmq.broker.runtime.waits import Deadlines, Deferred
 from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_ANSWER, Route
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import InvalidTimestamp, KafkaError, RequestTimedOut
@@ -184,27 +184,40 @@ class RepeatedProduce:
             partition.log_start_offset,
             form.after,
         )
-        return answer if is_acknowledged else self._once_acknowledged(answer, end_offset)
-
-    def _once_acknowledged(self, answer: bytes, end_offset: int) -> Deferred:
-        node = self._context.node
-        deferred = Deferred()
-        bucket = node.deadlines.add(
-            deferred,
-            node.clock.monotonic() + self._timeout_s,
-            lambda: deferred.resolve(self._refused(RequestTimedOut("appended, and not known to be safe in time"))),
-        )
-
-        def acknowledged(error: KafkaError | None) -> None:
-            node.deadlines.remove(deferred, bucket)
-            if not deferred.is_done:
-                deferred.resolve(answer if error is None else self._refused(error))
-
-        self._partition.when_acknowledged(end_offset, acknowledged)
-        return deferred
+        if is_acknowledged:
+            return answer
+        context = self._context
+        until_s = context.connection.last_request_at + self._timeout_s
+        unsynced = _Unsynced(answer, self._refused, context.node.deadlines, until_s)
+        partition.when_acknowledged(end_offset, unsynced.acknowledged)
+        return unsynced.deferred
 
     def _refused(self, error: KafkaError) -> Any:
         return self._refusal(self._topic, self._partition, error, self._acks, self._context)
+
+
+class _Unsynced:
+    """An answer that waits until its batch is on disk."""
+
+    __slots__ = ("_answer", "_bucket", "_deadlines", "_refused", "deferred")
+
+    def __init__(
+        self, answer: bytes, refused: Callable[[KafkaError], Any], deadlines: Deadlines, until_s: float
+    ) -> None:
+        self._answer = answer
+        self._refused = refused
+        self._deadlines = deadlines
+        self._bucket = deadlines.add(self, until_s, self._timed_out)
+        self.deferred = Deferred()
+
+    def acknowledged(self, error: KafkaError | None) -> None:
+        """The batch is on disk, or never will be."""
+        self._deadlines.remove(self, self._bucket)
+        if not self.deferred.is_done:
+            self.deferred.resolve(self._answer if error is None else self._refused(error))
+
+    def _timed_out(self) -> None:
+        self.deferred.resolve(self._refused(RequestTimedOut("appended, and not known to be safe in time")))
 
 
 def longest_wait_s(timeout_ms: int) -> float:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.connection")
 
-_SIZE = Struct(">i")
+_unpack_size = Struct(">i").unpack_from
 _API_KEY = Struct(">h")
 PREFIX_BYTES = 4
 #: The shortest request header: key, version, correlation id and a null client id. A shorter frame is no request.
@@ -154,11 +154,19 @@ class Connection(asyncio.BufferedProtocol):
     def buffer_updated(self, count: int) -> None:
         self._metrics.bytes_received += count
         try:
-            if self._frame is None:
-                self._take(self.memory.receive_view, count)
-            else:
+            if self._frame is not None:
                 self._frame_have += count
                 self._frame_grew()
+                return
+            view, outgoing = self.memory.receive_view, self.outgoing
+            (size,) = _unpack_size(view)
+            is_one_frame = size == count - PREFIX_BYTES and LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes
+            if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
+                self._take(view, count)
+                return
+            self._dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or behind it
+            if outgoing.parts:
+                self._listener.send_soon(self)
         except MemoryError:
             self.cut_off("there is no memory for its request")
 
@@ -183,7 +191,7 @@ class Connection(asyncio.BufferedProtocol):
         began_s = 0.0
         self._is_parsing = True
         while end - position >= PREFIX_BYTES:
-            (size,) = _SIZE.unpack_from(view, position)
+            (size,) = _unpack_size(view, position)
             if not LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
                 self._is_parsing = False
                 self._refuse_frame(view[position:end])
@@ -237,7 +245,7 @@ class Connection(asyncio.BufferedProtocol):
     def _begin_frame(self, start: memoryview) -> None:
         """Put a frame that hasn't arrived whole into a buffer of its own."""
         have = len(start)
-        need = PREFIX_BYTES + _SIZE.unpack_from(start)[0] if have >= PREFIX_BYTES else PREFIX_BYTES
+        need = PREFIX_BYTES + _unpack_size(start)[0] if have >= PREFIX_BYTES else PREFIX_BYTES
         self._frame = self.memory.pool.take(self.memory.first_size(have, need))
         self._frame[:have] = start
         self._frame_have, self._frame_need = have, need
@@ -267,7 +275,7 @@ class Connection(asyncio.BufferedProtocol):
         self.memory.changed()
 
     def _size_is_known(self, frame: Buffer, view: memoryview) -> None:
-        (size,) = _SIZE.unpack_from(frame)
+        (size,) = _unpack_size(frame)
         if not LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
             self._refuse_frame(view[:PREFIX_BYTES])
             return

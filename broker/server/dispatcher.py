@@ -93,8 +93,10 @@ class Dispatcher:
                 self._request_counts[repeated.route.api_key] += 1
                 if type(outcome) is bytes:
                     connection.outgoing.add_frame(outcome)
-                    return
-                self._deliver(connection, repeated.route, repeated.correlation_id, outcome, end - start)
+                elif type(outcome) is Deferred:
+                    self._answer_later(connection, repeated.route, repeated.correlation_id, outcome, end - start)
+                else:
+                    self._deliver(connection, repeated.route, repeated.correlation_id, outcome, end - start)
                 return
         self._serve(connection, view[start:end])
 
