@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
 
 from walrusmq.blocking import Admin, Consumer
-from walrusmq.cli import main
+from walrusmq.cli import FAILED, main
 from walrusmq.client import BrokerError, TopicPartition
 from walrusmq.testing import Cluster
 
@@ -64,3 +66,33 @@ def test_a_partition_without_a_leader_says_what_holds_it_up(half_led: tuple[str,
         Consumer(half_led[0], "halves", request_timeout_ms=100),
     ):
         pass
+
+
+def test_consume_prints_what_it_can_and_names_the_rest(
+    half_led: tuple[str, int], capfd: pytest.CaptureFixture[str]
+) -> None:
+    address, led = half_led
+    assert main(["consume", "halves", "--last", "1", "--bootstrap", address]) == FAILED
+    out, err = capfd.readouterr()
+    assert out == f"in {led}\n"
+    assert f"can't read halves-{1 - led}: the leader is down" in err
+
+
+@pytest.mark.slow
+def test_consume_follows_a_partition_once_its_leader_is_back() -> None:
+    with Cluster(nodes=2) as cluster:
+        cluster.create_topic("halves", partitions=2)
+        for partition in range(2):
+            cluster.send("halves", str(partition), partition=partition)
+        alive, dead = cluster.brokers
+        dead.kill()  # the cluster notices this only after the command has started
+        words = ["consume", "halves", "--follow", "--max", "2", "--bootstrap", alive.bootstrap_servers]
+        with subprocess.Popen([sys.executable, "-m", "walrusmq", *words], stdout=subprocess.PIPE) as process:
+            try:
+                assert process.stdout is not None
+                first = process.stdout.readline()
+                dead.restart()
+                assert {first, process.stdout.read()} == {b"0\n", b"1\n"}
+                assert process.wait() == 0
+            finally:
+                process.kill()

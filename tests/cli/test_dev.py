@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -18,6 +19,7 @@ from typing import Any
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from support import waiting
 from support.broker_process import free_address
 
 from walrusmq.cli.dev_addresses import FIRST_PORT, choose_ports
@@ -160,3 +162,13 @@ def test_an_impossible_number_is_a_usage_error(count: str) -> None:
     done = subprocess.run([*DEV, "--nodes", count], capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert done.returncode == 2
     assert "invalid value for '--nodes'" in done.stderr
+
+
+@pytest.mark.slow
+def test_the_nodes_shut_down_when_the_command_is_killed(tmp_path: Path) -> None:
+    with dev(tmp_path, "--nodes", "1", "--json") as (process, facts):
+        assert process.stdout is not None
+        assert json.loads(process.stdout.readline()) == facts
+        process.kill()
+        log = tmp_path / "cluster" / "node-1" / "node.log"
+        asyncio.run(waiting.until(lambda: "message=stopping" in log.read_text()))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -202,3 +203,20 @@ def test_a_terminal_gets_no_control_characters_of_a_record() -> None:
     line = shown_line(Record("t", 0, 7, 0, b"\x1b[2J", b"a\nb\x07", ()))
     assert rb"\x1b[2J" in line
     assert rb"a\nb\x07" in line
+
+
+def test_long_input_shows_its_progress_on_a_terminal(broker: Broker) -> None:
+    screen, terminal = os.openpty()
+    command = [sys.executable, "-m", "walrusmq", "produce", "long", "--bootstrap", broker.bootstrap_servers]
+    environment = os.environ | {"TERM": "xterm", "COLUMNS": "100"}
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=terminal, env=environment) as process:
+        os.close(terminal)
+        assert process.stdin is not None
+        process.stdin.write((b"x" * 999 + b"\n") * 300)
+        process.stdin.close()
+        shown = b""
+        with contextlib.suppress(OSError), open(screen, "rb", buffering=0) as file:  # Linux ends a terminal with EIO
+            while chunk := file.read(4096):
+                shown += chunk
+    assert process.returncode == 0
+    assert b"300 records" in shown

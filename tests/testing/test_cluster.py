@@ -59,3 +59,11 @@ def test_ports_are_honoured() -> None:
             Cluster(nodes=2, ports=[0, ports[1]]).start()
     with pytest.raises(ValueError, match="3 nodes need 3 ports, not 2"):
         Cluster(nodes=3, ports=ports[:2])
+
+
+@pytest.mark.asyncio
+async def test_async_with_checks_the_planned_faults_of_every_node() -> None:
+    with pytest.raises(AssertionError, match="planned faults didn't happen"):
+        async with Cluster(nodes=2, assert_faults_used=True) as cluster:
+            cluster.brokers[1].fail("Produce", error="NOT_ENOUGH_REPLICAS")
+    assert cluster.brokers == ()

@@ -137,6 +137,7 @@ async def test_aiokafka_gets_over_faults_of_a_fetch(walrus: Broker) -> None:
         ("ListOffsets", "NOT_LEADER_OR_FOLLOWER"),
         ("FindCoordinator", "COORDINATOR_NOT_AVAILABLE"),
         ("JoinGroup", "COORDINATOR_LOAD_IN_PROGRESS"),
+        ("JoinGroup", "NOT_COORDINATOR"),
         ("SyncGroup", "REBALANCE_IN_PROGRESS"),
         ("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS"),
     ],

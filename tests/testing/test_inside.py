@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from statistics import median
 
 import pytest
 from aiokafka import AIOKafkaConsumer
@@ -164,3 +166,16 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
             member.commit(asynchronous=False)
             shared.reset()
             assert shared.groups == {}
+
+
+@pytest.mark.slow
+def test_two_hundred_tests_share_a_broker_and_no_record_crosses_over(walrus: Broker) -> None:
+    costs_s = []
+    for test in range(200):
+        walrus.create_topic("orders")
+        walrus.send("orders", str(test))
+        assert values(walrus, "orders") == [str(test).encode()]
+        began_s = time.process_time()
+        walrus.reset()
+        costs_s.append(time.process_time() - began_s)
+    assert median(costs_s) < 0.02

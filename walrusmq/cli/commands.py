@@ -134,11 +134,18 @@ def json_option(function: Callable[..., Any]) -> Callable[..., Any]:
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
 
 
+def show_result(as_json: bool, result: object, text: str) -> None:
+    """Print what a command did, as one line of JSON or as text."""
+    import json
+
+    click.echo(json.dumps(result) if as_json else text)
+
+
 def confirm(question: str) -> None:
     """Raise Abort unless a person agrees."""
     if not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
-    click.confirm(question, abort=True)
+    click.confirm(question, abort=True, err=True)
 
 
 def count(number: int, thing: str) -> str:

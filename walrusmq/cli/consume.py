@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Option, command
 from walrusmq.cli.moments import EXAMPLES as MOMENTS
@@ -19,9 +21,9 @@ from walrusmq.cli.topics import existing
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from walrusmq.client import Consumer, Record, TopicPartition
-    from walrusmq.client.admin import TopicDescription
+    from walrusmq.client import Admin, Consumer, Record, TopicPartition
 
+LEADER_CHECK_S = 0.5
 BEGIN, OUTPUT = "Where to begin", "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
@@ -72,7 +74,7 @@ async def consume(
     line: Line | None,
     template: Line | None,
     bootstrap: str,
-) -> None:
+) -> int:
     """Print the records of topics.
 
     A terminal gets partition, offset, key, value and headers. A pipe gets the values.
@@ -82,19 +84,26 @@ async def consume(
 
     if group is not None and (partition is not None or last is not None or offset is not None or since is not None):
         raise click.UsageError("a group goes on where it has stopped: `walrusmq groups reset` moves it")
+    line = template or line or usual_line()
+    # A member offers every assignor, so that one matches those of the other members.
+    how: dict[str, Any] = {} if group is None else {"group": group, "assignors": tuple(ASSIGNORS)}
+    subscribed = () if group is None else topics
     async with Admin(bootstrap) as admin:
-        described = [await existing(admin, topic) for topic in topics]  # the broker would create it
-    how: dict[str, Any] = {} if group is None else {"group": group, "assignors": tuple(ASSIGNORS)}  # as the others do
-    read = topics if partition is None else ()  # the leaders of the other partitions may be down
-    async with Consumer(bootstrap, *read, auto_offset_reset=since or "earliest", **how) as consumer:
-        try:
-            if partition is not None:
-                await consumer.assign(_numbered(partition, described))
-            await _choose(consumer, last, offset)
-            await _print(consumer, template or line or usual_line(), follow, most)
-        except asyncio.CancelledError:  # Ctrl-C is how to end this, and what was printed is committed
-            if (task := asyncio.current_task()) is not None:
-                task.uncancel()
+        partitions = Partitions(admin, topics, partition, last, offset)
+        await partitions.refresh()
+        async with Consumer(bootstrap, *subscribed, auto_offset_reset=since or "earliest", **how) as consumer:
+            try:
+                if group is None:
+                    await partitions.assign(consumer)
+                async with _running(_print(consumer, line, follow, most)) as printing:
+                    while follow and group is None and partitions.offline and await _still_runs(printing):
+                        await partitions.refresh()
+                        await partitions.assign(consumer)
+                    await printing
+            except asyncio.CancelledError:  # Ctrl-C is the normal way to stop: commit what was printed
+                if (task := asyncio.current_task()) is not None:
+                    task.uncancel()
+    return FAILED if partitions.offline and group is None and not follow else 0
 
 
 def usual_line() -> Line:
@@ -102,35 +111,80 @@ def usual_line() -> Line:
     return shown_line if sys.stdout.isatty() else value_line
 
 
-def _numbered(partition: int, topics: Sequence[TopicDescription]) -> list[TopicPartition]:
-    """The partition with this number in each topic that has one."""
-    from walrusmq.client import TopicPartition
+class Partitions:
+    """The partitions to read. One whose leader is down doesn't hold up the others."""
 
-    chosen = [TopicPartition(topic.name, partition) for topic in topics if 0 <= partition < len(topic.partitions)]
-    if not chosen:
-        raise Failed(f"there is no partition {partition}: `walrusmq topics describe` shows them")
-    return chosen
+    def __init__(
+        self, admin: Admin, topics: Sequence[str], number: int | None, last: int | None, offset: int | None
+    ) -> None:
+        self._admin, self._topics, self._number = admin, topics, number
+        self._last, self._offset = last, offset
+        self._online: set[TopicPartition] = set()
+        self.offline: set[TopicPartition] = set()
+
+    async def refresh(self) -> None:
+        """Look up the leaders, and report those that are down. Raises Failed for an unknown topic or partition."""
+        from walrusmq.client import TopicPartition
+
+        leaders = {
+            TopicPartition(topic, each.partition): each.leader
+            for topic in self._topics
+            for each in (await existing(self._admin, topic)).partitions
+            if self._number in (None, each.partition)
+        }
+        if not leaders:
+            raise Failed(f"there is no partition {self._number}: `walrusmq topics describe` shows them")
+        offline = {where for where, leader in leaders.items() if leader < 0}
+        if names := ", ".join(map(str, sorted(offline - self.offline))):
+            click.echo(f"walrusmq consume: can't read {names}: the leader is down (see `walrusmq nodes`)", err=True)
+        self._online, self.offline = leaders.keys() - offline, offline
+
+    async def assign(self, consumer: Consumer) -> None:
+        """Start reading those that are online. A leader that has just died is still listed, so keep checking."""
+        while new := self._online - consumer.assignment():
+            async with _running(self._add(consumer, new)) as adding:
+                while new <= self._online and await _still_runs(adding):
+                    await self.refresh()
+                if adding.done():
+                    adding.result()
+
+    async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
+        ends: dict[TopicPartition, int] = {}
+        if self._last is not None:
+            for topic in {where.topic for where in new}:
+                numbers = [where.partition for where in new if where.topic == topic]
+                ends |= await self._admin.find_offsets(topic, partitions=numbers)
+        await consumer.assign(consumer.assignment() | new)
+        for where in new:
+            if self._offset is not None:
+                await consumer.seek(where, self._offset)
+            if self._last is not None:
+                await consumer.seek(where, max(consumer.position(where) or 0, ends[where] - self._last))
 
 
-async def _choose(consumer: Consumer, last: int | None, offset: int | None) -> None:
-    """Choose offsets."""
-    if offset is not None:
-        for where in consumer.assignment():
-            await consumer.seek(where, offset)
-    if last is not None:
-        lag = await consumer.lag()
-        for where, behind in lag.items():
-            begin = consumer.position(where)
-            assert begin is not None
-            await consumer.seek(where, begin + max(behind - last, 0))
+@contextlib.asynccontextmanager
+async def _running(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
+    """Run a task that ends with the block."""
+    task = asyncio.create_task(work)
+    try:
+        yield task
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+async def _still_runs(task: asyncio.Task[None]) -> bool:
+    await asyncio.wait([task], timeout=LEADER_CHECK_S)
+    return not task.done()
 
 
 async def _print(consumer: Consumer, line: Line, follow: bool, most: int | None) -> None:
     out, left = sys.stdout.buffer, most
+    is_watched = follow or out.isatty()
     async for records in _batches(consumer, follow, one_by_one=most is not None):
         for record in records:
             out.write(line(record) + b"\n")
-        if follow:
+        if is_watched:
             out.flush()
         if left is not None and (left := left - len(records)) <= 0:
             return

@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 import click
 
 from walrusmq.cli import REMOVED
-from walrusmq.cli.commands import Failed, command
+from walrusmq.cli.commands import Failed, command, json_option
 from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports
 from walrusmq.cli.ready_file import NODE_FACTS, JsonFile
 from walrusmq.cli.terminal import say, stop_signals
@@ -57,14 +57,14 @@ class DevNode:
         """Start the process. Its output goes to its log. Raises OSError."""
         self.folder.mkdir(parents=True, exist_ok=True)
         self._ready_file.unlink(missing_ok=True)
-        words = [*self._serve(), "--ready-file", str(self._ready_file)]
+        words = [*self._serve(), "--ready-file", str(self._ready_file), "--stop-at-eof"]
         if join is not None:
             words += ["--join", join]
         with self.log.open("ab") as log:
             # in its own session: Ctrl-C only reaches this process, which then stops the nodes in order
             self._process = subprocess.Popen(
                 [sys.executable, "-m", "walrusmq", *words],
-                stdin=subprocess.DEVNULL,
+                stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -127,6 +127,8 @@ class DevNode:
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
+        assert self._process.stdin is not None
+        self._process.stdin.close()
 
 
 @command("dev")
@@ -136,7 +138,8 @@ class DevNode:
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
 @click.option("--data-dir", default=DEFAULT_FOLDER, metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}.")
 @click.option("--ready-file", metavar="FILE", help=READY_HELP)
-def dev(count: int, port: int | None, data_dir: str, ready_file: str | None) -> int:
+@json_option
+def dev(count: int, port: int | None, data_dir: str, ready_file: str | None, as_json: bool) -> int:
     """Run a cluster of several nodes on this machine.
 
     It runs until Ctrl-C. The next start goes on with the same nodes and their data.
@@ -154,11 +157,17 @@ def dev(count: int, port: int | None, data_dir: str, ready_file: str | None) -> 
         with _held(folder):
             addresses = DevAddresses(folder)
             nodes = _nodes(folder, count, addresses, port)
-            facts = _start(nodes, addresses)
+            notices = contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout)
+            with notices:
+                facts = _start(nodes, addresses)
             if ready is not None:
                 ready.write(facts)
-            _tell(folder, facts)
-            _watch(nodes, addresses, ready, facts)
+            if as_json:
+                say(json.dumps(facts))
+            else:
+                _announce(folder, facts)
+            with notices:
+                _watch(nodes, addresses, ready, facts)
     except KeyboardInterrupt:
         return 0
     except (NodeEnded, OSError) as error:
@@ -261,9 +270,9 @@ def _start(nodes: list[DevNode], addresses: DevAddresses) -> list[dict[str, Any]
     return facts
 
 
-def _tell(folder: Path, facts: Sequence[dict[str, Any]]) -> None:
+def _announce(folder: Path, facts: Sequence[dict[str, Any]]) -> None:
     for each in facts:
-        told = f"process {each['pid']}, overview on http://{each['http_listen']}"
-        say(f"node {each['node_id']} ready on {each['listen']} ({told})")
+        details = f"process {each['pid']}, overview on http://{each['http_listen']}"
+        say(f"node {each['node_id']} ready on {each['listen']} ({details})")
     bootstrap = ",".join(each["listen"] for each in facts)
     say(f"bootstrap.servers={bootstrap} (data and logs in {folder}; Ctrl-C stops)")

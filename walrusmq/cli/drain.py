@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.commands import Failed
+from walrusmq.cli.commands import Failed, show_result
 from walrusmq.cli.nodes import UP, described
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.protocol.error_codes import ErrorCode
@@ -42,24 +42,22 @@ Partition = tuple[str, int]
 """Its topic and its number."""
 
 
-async def drain(node_id: int, admin: Admin, *, is_cancelled: bool) -> None:
-    """Drain a node, or end that. Raises Failed if something stays on it."""
+async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, as_json: bool) -> None:
+    """Drain a node, or cancel the drain. Raises Failed if a partition can't move."""
+    await _set_draining(node_id, admin, is_draining=not is_cancelled)
+    result = {"node_id": node_id, "draining": not is_cancelled}
     if is_cancelled:
-        await _set_draining(node_id, admin, is_draining=False)
-        click.echo(f"node {node_id} leads new partitions again")
-    else:
-        await _drain(node_id, admin)
-
-
-async def _drain(node_id: int, admin: Admin) -> None:
-    await _set_draining(node_id, admin, is_draining=True)
+        show_result(as_json, result, f"node {node_id} leads new partitions again")
+        return
     while leaving := await _led_by(node_id, admin):
-        click.echo(f"node {node_id} hands over {len(leaving)} partition(s)")
+        click.echo(f"node {node_id} hands over {len(leaving)} partition(s)", err=as_json)
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
                 raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")
     await _wait_for_offsets(node_id, admin)
-    click.echo(f"node {node_id} leads nothing: it can stop. It takes part again when it has restarted.")
+    show_result(
+        as_json, result, f"node {node_id} leads nothing: it can stop. It takes part again when it has restarted."
+    )
 
 
 async def _wait_for_offsets(node_id: int, admin: Admin) -> None:

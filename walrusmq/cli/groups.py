@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, confirm, count, json_option
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.tables import show_table
 
@@ -109,8 +109,9 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
 @click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Default: all that the group has read.")
 @click.option("--to", required=True, callback=_moment, help="earliest, latest, an offset, or a time such as 10m.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
+@json_option
 @bootstrap_option
-async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, bootstrap: str) -> None:
+async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, as_json: bool, bootstrap: str) -> None:
     """Have a group go on at another place.
 
     The group may have no members at the time: stop them first.
@@ -127,6 +128,10 @@ async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, b
             after |= await _places(admin, topic, to)
         if not dry_run:
             await admin.reset_group(name, after)
+    if as_json:
+        moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
+        click.echo(json.dumps({"group": name, "dry_run": dry_run, "partitions": moves}, indent=2))
+        return
     rows = [
         (where.topic, str(where.partition), str(before.get(where, "-")), str(offset))
         for where, offset in sorted(after.items())
@@ -147,8 +152,9 @@ async def _places(admin: Admin, topic: str, to: Moment) -> dict[TopicPartition, 
 @groups.command("delete")
 @click.argument("names", metavar="GROUP...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@json_option
 @bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, bootstrap: str) -> None:
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
     """Delete groups with their committed offsets."""
     from walrusmq.client.admin import Admin
 
@@ -159,7 +165,7 @@ async def delete(names: tuple[str, ...], yes: bool, bootstrap: str) -> None:
             confirm(f"Delete {', '.join(names)}?")
         for name in names:
             await admin.delete_group(name)
-            click.echo(f"deleted {name}")
+            show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
 
 
 async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group
+from walrusmq.cli.commands import Failed, Group, json_option, show_result
 from walrusmq.cli.nodes import UP, described
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
@@ -45,8 +45,9 @@ def node() -> None:
 @node.command("drain")
 @node_id
 @click.option("--cancel", is_flag=True, help="Let the node lead new partitions again.")
+@json_option
 @bootstrap_option
-async def drain(node_id: int, cancel: bool, bootstrap: str) -> None:
+async def drain(node_id: int, cancel: bool, as_json: bool, bootstrap: str) -> None:
     """Have other nodes lead what a node leads.
 
     It gets nothing new until it restarts, so that it can stop for maintenance. Records that it holds stay on it.
@@ -55,13 +56,14 @@ async def drain(node_id: int, cancel: bool, bootstrap: str) -> None:
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
-        await drain(node_id, admin, is_cancelled=cancel)
+        await drain(node_id, admin, is_cancelled=cancel, as_json=as_json)
 
 
 @node.command("remove")
 @node_id
+@json_option
 @bootstrap_option
-async def remove(node_id: int, bootstrap: str) -> None:
+async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
     """Remove a node from its cluster for good.
 
     Its id isn't used again. A live node first copies what it holds to the others, and stops by itself. Interrupt this
@@ -71,11 +73,13 @@ async def remove(node_id: int, bootstrap: str) -> None:
 
     try:
         async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
-            await _remove(node_id, admin)
+            await _remove(node_id, admin, as_json=as_json)
     except asyncio.CancelledError:  # by Ctrl-C
         click.echo(f"\nnode {node_id} stays in the cluster. What it has handed on by now stays where it is.", err=True)
         raise
-    click.echo(f"node {node_id} is removed. You can delete its data folder.")
+    show_result(
+        as_json, {"node_id": node_id, "removed": True}, f"node {node_id} is removed. You can delete its data folder."
+    )
 
 
 @node.command("recover")
@@ -83,7 +87,8 @@ async def remove(node_id: int, bootstrap: str) -> None:
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
 @click.option("--yes", is_flag=True, help="Don't ask.")
-def recover(lost: list[int] | None, data_dir: str | None, config: str | None, yes: bool) -> int:
+@json_option
+def recover(lost: list[int] | None, data_dir: str | None, config: str | None, yes: bool, as_json: bool) -> int:
     """Recover a node after the majority of the voters was lost for good.
 
     The node goes on without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
@@ -91,10 +96,10 @@ def recover(lost: list[int] | None, data_dir: str | None, config: str | None, ye
     """
     from walrusmq.cli.recover import recover
 
-    return recover(data_dir, config, lost, is_sure=yes)
+    return recover(data_dir, config, lost, is_sure=yes, as_json=as_json)
 
 
-async def _remove(node_id: int, admin: Admin) -> None:
+async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
     nodes = {node.node_id: node for node in (await described(admin)).details}
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
@@ -103,7 +108,7 @@ async def _remove(node_id: int, admin: Admin) -> None:
     while (answer := await _ask_to_remove(node_id, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
         if answer.error_message != told:
             told = answer.error_message or ""
-            click.echo(told)
+            click.echo(told, err=as_json)
         await asyncio.sleep(ASK_AGAIN_S)
     if answer.error_code:
         raise Failed(answer.error_message or ErrorCode(answer.error_code).name)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
+import stat
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
@@ -12,10 +14,12 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command, count
+from walrusmq.cli.commands import Failed, command, count, show_result
 from walrusmq.cli.record_lines import from_json
 
 if TYPE_CHECKING:
+    from rich.progress import Progress
+
     from walrusmq.client import Delivery, Producer
 
 EXAMPLES = """
@@ -57,7 +61,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: by the key, or any.")
 @click.option("--file", type=click.File("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
-@click.option("--json", "as_json", is_flag=True, help="Lines are as `walrusmq consume --json` prints them.")
+@click.option("--json", "as_json", is_flag=True, help="Read the lines of `consume --json`, and print JSON.")
 @click.option("--compression", type=click.Choice(CODECS), default="lz4", help="Default: lz4.")
 @bootstrap_option
 async def produce(
@@ -99,14 +103,51 @@ async def produce(
         else:
             if sys.stdin.isatty():
                 click.echo("Each line becomes a record. Ctrl-D ends.", err=True)
-            async for chunk in input_chunks(sys.stdin.fileno()):
-                for sent in lines.take(chunk):
-                    await deliveries.send(sent)
+            with contextlib.closing(InputProgress()) as progress:
+                async for chunk in input_chunks(sys.stdin.fileno()):
+                    for sent in lines.take(chunk):
+                        await deliveries.send(sent)
+                    progress.advance(len(chunk), lines.count)
             for sent in lines.rest():
                 await deliveries.send(sent)
         await producer.flush()
         deliveries.check()
-    click.echo(f"sent {count(deliveries.count, 'record')} to {topic}")
+    show_result(
+        as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
+    )
+
+
+class InputProgress:
+    """A progress bar on the terminal. It appears only for long input, because importing rich takes time."""
+
+    def __init__(self) -> None:
+        self._is_wanted = sys.stderr.isatty() and not sys.stdin.isatty()
+        self._read_bytes = 0
+        self._bar: Progress | None = None
+
+    def advance(self, size_bytes: int, records: int) -> None:
+        """Add a chunk of input. ``records`` is the total so far."""
+        self._read_bytes += size_bytes
+        if self._is_wanted and self._read_bytes > CHUNK_BYTES:
+            self._bar = self._bar or self._open()
+            self._bar.update(self._bar.task_ids[0], completed=self._read_bytes, description=count(records, "record"))
+
+    def close(self) -> None:
+        """Remove the bar."""
+        if self._bar is not None:
+            self._bar.stop()
+
+    @staticmethod
+    def _open() -> Progress:
+        from rich.console import Console
+        from rich.progress import BarColumn, DownloadColumn, Progress, TransferSpeedColumn
+
+        columns = ("{task.description}", BarColumn(), DownloadColumn(), TransferSpeedColumn())
+        bar = Progress(*columns, console=Console(stderr=True), transient=True)
+        source = os.fstat(sys.stdin.fileno())
+        bar.add_task("", total=source.st_size if stat.S_ISREG(source.st_mode) else None)
+        bar.start()
+        return bar
 
 
 class Deliveries:
@@ -143,13 +184,13 @@ class LineReader:
     def __init__(self, key: bytes | None, separator: bytes, headers: Headers, *, as_json: bool) -> None:
         self._key, self._separator, self._headers, self._as_json = key, separator, headers, as_json
         self._begun = b""
-        self._number = 0
+        self.count = 0
 
     def take(self, chunk: bytes) -> Iterator[Sent]:
         """The records of the lines that have ended. Raises Failed."""
         *lines, self._begun = (self._begun + chunk).split(b"\n")
         if len(self._begun) > MAX_LINE_BYTES:
-            raise Failed(f"line {self._number + len(lines) + 1} is longer than {MAX_LINE_BYTES >> 20} MiB")
+            raise Failed(f"line {self.count + len(lines) + 1} is longer than {MAX_LINE_BYTES >> 20} MiB")
         yield from map(self._record, lines)
 
     def rest(self) -> Iterator[Sent]:
@@ -158,7 +199,7 @@ class LineReader:
             yield self._record(self._begun)
 
     def _record(self, line: bytes) -> Sent:
-        self._number += 1
+        self.count += 1
         if self._as_json:
             return self._from_json(line)
         if not self._separator:
@@ -166,7 +207,7 @@ class LineReader:
         key, found, value = line.partition(self._separator)
         if not found:
             separator = os.fsdecode(self._separator)
-            raise Failed(f"line {self._number} has no {separator!r} after a key. The lines before it are sent.")
+            raise Failed(f"line {self.count} has no {separator!r} after a key. The lines before it are sent.")
         return Sent(key, value, self._headers)
 
     def _from_json(self, line: bytes) -> Sent:
@@ -176,7 +217,7 @@ class LineReader:
             key = from_json(fields, "key")
             return Sent(self._key if key is None else key, from_json(fields, "value"), headers or self._headers)
         except (ValueError, TypeError, KeyError, AttributeError):
-            raise Failed(f'line {self._number} isn\'t like {{"key": "k", "value": "v"}}') from None
+            raise Failed(f'line {self.count} isn\'t like {{"key": "k", "value": "v"}}') from None
 
 
 async def input_chunks(descriptor: int) -> AsyncIterator[bytes]:

@@ -12,8 +12,9 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command
+from walrusmq.cli.commands import Failed, command, json_option, show_result
 from walrusmq.cli.consume import usual_line
+from walrusmq.cli.record_lines import json_line
 from walrusmq.cli.topics import existing
 
 if TYPE_CHECKING:
@@ -27,8 +28,9 @@ TURN_TIMEOUT_S = 30.0
 
 @command("register")
 @click.argument("topic")
+@json_option
 @bootstrap_option
-async def register(topic: str, bootstrap: str) -> None:
+async def register(topic: str, as_json: bool, bootstrap: str) -> None:
     """Create a topic unless it exists."""
     from walrusmq.client import Admin
     from walrusmq.client.errors import BrokerError
@@ -40,29 +42,31 @@ async def register(topic: str, bootstrap: str) -> None:
         except BrokerError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
-    click.echo("OK")
+    show_result(as_json, {"topic": topic}, "OK")
 
 
 @command("put")
 @click.argument("topic")
 @click.argument("value")
+@json_option
 @bootstrap_option
-async def put(topic: str, value: str, bootstrap: str) -> None:
+async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
     """Append an entry to a topic."""
     from walrusmq.client import Admin, Producer
 
     async with Admin(bootstrap) as admin:  # the broker would create the topic
         await existing(admin, topic)
     async with Producer(bootstrap) as producer:
-        await producer.send(topic, os.fsencode(value))
-    click.echo("OK")
+        sent = await producer.send(topic, os.fsencode(value))
+    show_result(as_json, {"topic": topic, "partition": sent.partition, "offset": sent.offset}, "OK")
 
 
 @command("get")
 @click.argument("topic")
 @click.option("--cursor", default=CURSOR, metavar="NAME", help="Readers with the same name share the entries.")
+@json_option
 @bootstrap_option
-async def get(topic: str, cursor: str, bootstrap: str) -> int:
+async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
     """Print the next entry of a topic.
 
     All readers share a cursor, which brokers keep: each entry is printed once. The exit code is 1 if there is none. The
@@ -72,6 +76,7 @@ async def get(topic: str, cursor: str, bootstrap: str) -> int:
 
     async with Admin(bootstrap) as admin:
         await existing(admin, topic)
+    line = json_line if as_json else usual_line()
     has_turn = asyncio.Event()
 
     def take_turn(partitions: Collection[TopicPartition]) -> None:
@@ -85,7 +90,7 @@ async def get(topic: str, cursor: str, bootstrap: str) -> int:
             raise Failed(f"other readers have had {topic} for {TURN_TIMEOUT_S:.0f} s: try again") from None
         async for record in consumer.read(until="end"):
             await consumer.commit()
-            sys.stdout.buffer.write(usual_line()(record) + b"\n")
+            sys.stdout.buffer.write(line(record) + b"\n")
             return 0
     click.echo("EMPTY", err=True)
     return FAILED

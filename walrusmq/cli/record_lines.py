@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from walrusmq.cli.commands import colors_wanted
 from walrusmq.cli.terminal import printable
 
 if TYPE_CHECKING:
@@ -36,7 +37,8 @@ def shown_line(record: Record) -> bytes:
     parts.append(click.style("null", dim=True) if record.value is None else _visible(record.value))
     if record.headers:
         parts.append(click.style(_headers(record), fg="green"))
-    return "  ".join(parts).encode()
+    line = "  ".join(parts)
+    return (line if colors_wanted() is None else click.unstyle(line)).encode()
 
 
 def json_line(record: Record) -> bytes:

@@ -11,40 +11,54 @@ from walrusmq.broker.cluster.lost_majority import UNUSABLE, Loss, StoppedMember
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.cli import FAILED
-from walrusmq.cli.commands import Failed
+from walrusmq.cli.commands import Failed, show_result
 
 MAX_TOPICS_SHOWN = 10
 
 
-def recover(data_dir: str | None, config: str | None, lost: Sequence[int] | None, *, is_sure: bool) -> int:
+def recover(
+    data_dir: str | None, config: str | None, lost: Sequence[int] | None, *, is_sure: bool, as_json: bool
+) -> int:
     """Show how far the node is. With ``lost``, also have it go on without these, once a person has agreed."""
+    if as_json and lost is not None and not is_sure:
+        raise click.UsageError("--json can't ask you to confirm: add --yes")
     try:
         given = {} if data_dir is None else {"data.dir": data_dir}
         member = StoppedMember(Settings.load(given, os.environ, config).data_dir)
         try:
-            return _recover(member, lost, is_sure)
+            return _recover(member, lost, is_sure, as_json)
         finally:
             member.close()
     except (SettingError, *UNUSABLE) as error:
         raise Failed(str(error)) from error
 
 
-def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool) -> int:
+def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, as_json: bool) -> int:
     click.echo(
         f"Node {member.node_id} of cluster {member.cluster_id}. Voters: {_listed(member.members.voters) or 'itself'};"
         f" learners: {_listed(member.members.learners) or 'none'}.\n"
-        f"Its metadata go up to term {member.last_term}, entry {member.last_index}."
+        f"Its metadata go up to term {member.last_term}, entry {member.last_index}.",
+        err=as_json,
     )
+    result = {
+        "node_id": member.node_id,
+        "cluster_id": member.cluster_id,
+        "voters": sorted(member.members.voters),
+        "learners": sorted(member.members.learners),
+        "term": member.last_term,
+        "entry": member.last_index,
+        "recovered": lost is not None,
+    }
     if lost is None:
-        click.echo("To go on without nodes that never come back, name them: --lost 2,3")
+        show_result(as_json, result, "To go on without nodes that never come back, name them: --lost 2,3")
         return 0
     loss = member.without(lost)
-    click.echo(_warnings(member, loss))
+    click.echo(_warnings(member, loss), err=as_json)
     if not is_sure and not _agrees(f"Recover node {member.node_id} without {_listed(loss.lost)}? [y/N] "):
         click.echo("Nothing was changed.")
         return FAILED
     member.recover(loss)
-    click.echo(f"Node {member.node_id} decides alone from now on. Start it with `walrusmq serve`.")
+    show_result(as_json, result, f"Node {member.node_id} decides alone from now on. Start it with `walrusmq serve`.")
     return 0
 
 

@@ -9,7 +9,7 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command
+from walrusmq.cli.commands import Failed, command, json_option, show_result
 from walrusmq.cli.state import partitions_of
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.alter_partition_reassignments import (
@@ -33,8 +33,9 @@ PARTITIONS_AT_ONCE = 100
 @click.argument("topic")
 @click.option("--partition", type=int, metavar="N", help="This partition alone.")
 @click.option("--to", type=int, metavar="ID", help="The node that is to lead the next segments.")
+@json_option
 @bootstrap_option
-async def rollover(topic: str, partition: int | None, to: int | None, bootstrap: str) -> int:
+async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: str) -> int:
     """Have other nodes lead the next segments of a topic.
 
     This seals the open segment of each partition. The next one opens on the next node, or on the same one if the topic
@@ -53,7 +54,17 @@ async def rollover(topic: str, partition: int | None, to: int | None, bootstrap:
     for each in after:
         if each.partition_index in wanted:
             last = each.segments[-1]
-            click.echo(f"{topic}/{each.partition_index}: node {last.leader_id} leads segment {last.segment_id}")
+            result = {
+                "topic": topic,
+                "partition": each.partition_index,
+                "segment": last.segment_id,
+                "leader": last.leader_id,
+            }
+            show_result(
+                as_json,
+                result,
+                f"{topic}/{each.partition_index}: node {last.leader_id} leads segment {last.segment_id}",
+            )
     for problem in problems:
         click.echo(f"walrusmq rollover: {problem}", err=True)
     return FAILED if problems else 0

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import errno
+import json
 import logging
 import os
 import signal
 import sys
 import threading
 from typing import TYPE_CHECKING, Any
+
+import click
 
 from walrusmq import __version__
 from walrusmq.broker.runtime.process import collect_garbage_quickly, keep_freed_memory
@@ -43,16 +46,18 @@ NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 @settings_command("serve", examples=EXAMPLES)
-def serve(settings: Settings) -> int:
+@click.option("--json", "as_json", is_flag=True, help="Print the ready line as JSON.")
+@click.option("--stop-at-eof", is_flag=True, hidden=True)
+def serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
     """Run a broker.
 
     It is one node with one data folder, for any Kafka client.
     """
     log_to_stderr(settings.log_level)
-    return asyncio.run(_serve(settings))
+    return asyncio.run(_serve(settings, as_json, stop_at_eof))
 
 
-async def _serve(settings: Settings) -> int:
+async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
     ready_file = JsonFile(settings.ready_file) if settings.ready_file else None
     try:
         if ready_file:
@@ -64,6 +69,8 @@ async def _serve(settings: Settings) -> int:
 
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
     _stop_at_signals()
+    if stop_at_eof:
+        threading.Thread(target=_stop_at_eof, name="input", daemon=True).start()
     try:
         node = Node(settings)
         await node.start()
@@ -72,7 +79,7 @@ async def _serve(settings: Settings) -> int:
     except Exception as error:
         _end_in_time()
         return _explain(error, settings)
-    code = await _until_stopped(node, ready_file)
+    code = await _until_stopped(node, ready_file, as_json)
     _end_in_time()
     try:
         await node.stop()
@@ -85,14 +92,14 @@ async def _serve(settings: Settings) -> int:
     return code
 
 
-async def _until_stopped(node: Node, ready_file: JsonFile | None) -> int:
+async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool) -> int:
     """Report that the node is ready. Then wait for a signal, or until the node gives up."""
     try:
         if ready_file:
             ready_file.write(dataclasses.asdict(_readiness(node)))
     except OSError as error:
         return _fail_to_write(ready_file, error)
-    say(_start_line(node))
+    say(json.dumps(dataclasses.asdict(_readiness(node))) if as_json else _start_line(node))
     collect_garbage_quickly()
     allocator = asyncio.get_running_loop().call_later(ALLOCATOR_DELAY_S, keep_freed_memory)
     try:
@@ -128,6 +135,13 @@ def _stop_at_signals() -> None:
 
     signal.pthread_sigmask(signal.SIG_BLOCK, signals)  # new threads inherit this
     threading.Thread(target=wait, name="signals", daemon=True).start()
+
+
+def _stop_at_eof() -> None:
+    """Shut down when standard input closes. `walrusmq dev` holds the other end, so this works even if it is killed."""
+    while os.read(sys.stdin.fileno(), 1):
+        pass
+    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def _end_in_time() -> None:

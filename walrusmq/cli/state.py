@@ -28,6 +28,7 @@ VERSION = 0
 @click.argument("topic")
 @click.option("--partition", type=int, default=0, metavar="N", help="Default: 0.")
 @click.option("--all", "all_partitions", is_flag=True, help="All partitions, by their number.")
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
 async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
     """Show the segments of a topic, and which node leads each.

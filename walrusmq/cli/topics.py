@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, confirm, count, json_option
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result
 from walrusmq.cli.tables import show_table
 
 if TYPE_CHECKING:
@@ -65,6 +65,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 @click.option("--replicas", type=click.IntRange(1), metavar="N", help="Copies of each partition. WalrusMQ keeps one.")
 @config_option
 @click.option("--if-missing", is_flag=True, help="Do nothing if the topic exists.")
+@json_option
 @bootstrap_option
 async def create(
     name: str,
@@ -72,6 +73,7 @@ async def create(
     replicas: int | None,
     config: dict[str, str],
     if_missing: bool,
+    as_json: bool,
     bootstrap: str,
 ) -> None:
     """Create a topic."""
@@ -79,6 +81,7 @@ async def create(
     from walrusmq.client.errors import BrokerError
     from walrusmq.protocol.error_codes import ErrorCode
 
+    is_new = True
     async with Admin(bootstrap) as admin:
         try:
             await admin.create_topic(
@@ -90,10 +93,13 @@ async def create(
         except BrokerError as error:
             if not if_missing or error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
-            click.echo(f"{name} exists already", err=True)
-            return
+            is_new = False
         (made,) = await admin.describe_topics(name)
-    click.echo(f"created {name} with {count(len(made.partitions), 'partition')}")
+    if is_new or as_json:
+        result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
+        show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
+    else:
+        click.echo(f"{name} already exists", err=True)
 
 
 @topics.command("describe")
@@ -182,9 +188,10 @@ def _show(facts: dict[str, Any]) -> None:
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Raise the number of partitions to N.")
 @config_option
 @click.option("--reset", multiple=True, metavar="NAME", help="Reset a setting to the broker's value.")
+@json_option
 @bootstrap_option
 async def alter(
-    name: str, partitions: int | None, config: dict[str, str], reset: tuple[str, ...], bootstrap: str
+    name: str, partitions: int | None, config: dict[str, str], reset: tuple[str, ...], as_json: bool, bootstrap: str
 ) -> None:
     """Change the settings of a topic, or add partitions.
 
@@ -196,19 +203,24 @@ async def alter(
     if not changes and partitions is None:
         raise click.UsageError("say what to change, for example --config retention.ms=3600000 or --partitions 6")
     async with Admin(bootstrap) as admin:
-        await existing(admin, name)
+        before = await existing(admin, name)
         if changes:
             await admin.alter_configs(name, changes)
         if partitions is not None:
             await admin.add_partitions(name, partitions)
-    click.echo(f"changed {name}")
+    show_result(
+        as_json,
+        {"topic": name, "partitions": partitions or len(before.partitions), "configs": changes},
+        f"changed {name}",
+    )
 
 
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@json_option
 @bootstrap_option
-async def delete(names: tuple[str, ...], yes: bool, bootstrap: str) -> None:
+async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
     """Delete topics with all their records."""
     from walrusmq.client.admin import Admin
 
@@ -219,4 +231,4 @@ async def delete(names: tuple[str, ...], yes: bool, bootstrap: str) -> None:
             confirm(f"Delete {', '.join(names)} with all records?")
         for name in names:
             await admin.delete_topic(name)
-            click.echo(f"deleted {name}")
+            show_result(as_json, {"topic": name, "deleted": True}, f"deleted {name}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -42,8 +43,24 @@ class Cluster(OverTheWire):
         self.start()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        brokers = self.brokers
         self.stop()
+        for broker in brokers:
+            broker.__exit__(error_type)  # checks that its planned faults happened
+
+    async def __aenter__(self) -> Cluster:
+        starting = asyncio.create_task(asyncio.to_thread(self.start))
+        try:
+            await asyncio.shield(starting)
+        except asyncio.CancelledError:
+            await starting  # a thread can't be cancelled
+            self.stop()
+            raise
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        await asyncio.to_thread(self.__exit__, error_type)
 
     @property
     def bootstrap_servers(self) -> str:
@@ -55,7 +72,9 @@ class Cluster(OverTheWire):
         if self.brokers:
             raise RuntimeError("this cluster is running already")
         with ExitStack() as stack:
-            first = stack.enter_context(Broker(port=self._ports[0], **self._settings))
+            first = Broker(port=self._ports[0], **self._settings)
+            first.start()
+            stack.callback(first.stop)
             join = first.internal_address
             others = [Broker(port=port, join=join, **self._settings) for port in self._ports[1:]]
             stack.callback(self._at_once, Broker.stop, (first, *others))
