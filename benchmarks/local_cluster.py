@@ -8,8 +8,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+
+from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.target import PATIENCE_S, POLL_S, Target, logged, serve_command, spawn, wait_ready
 from walrusmq.client import Admin
@@ -21,18 +23,20 @@ NODES = 3
 class LocalNode:
     """A data folder, and the process that serves it while it is up. It keeps its addresses from its first start on."""
 
-    def __init__(self, folder: Path, join: str | None) -> None:
+    def __init__(self, folder: Path, join: str | None, program: Sequence[str] = ()) -> None:
         folder.mkdir()
-        self._folder = folder
+        self.folder = folder
+        self._program = program
         self._settings = {} if join is None else {"join": join}
         self._process: subprocess.Popen[bytes]
 
     def start(self) -> float:
         """Start the process; gives the seconds from its spawn until it serves."""
         began = time.perf_counter()
-        ready = self._folder / "ready"
+        ready = self.folder / "ready"
         ready.unlink(missing_ok=True)
-        self._process = spawn(serve_command(self._folder, self._settings), self._folder)
+        walrusmq, *arguments = serve_command(self.folder, self._settings)
+        self._process = spawn([*(self._program or [walrusmq]), *arguments], self.folder)
         facts = wait_ready(self._process, ready)
         took_s = time.perf_counter() - began
         self._settings |= {"listen": str(facts["listen"]), "internal.listen": str(facts["internal_listen"])}
@@ -42,7 +46,14 @@ class LocalNode:
         """End it in an orderly way."""
         self._process.terminate()
         if self._process.wait(PATIENCE_S):
-            sys.stderr.write(logged(self._folder))
+            sys.stderr.write(logged(self.folder))
+
+    def create(self, topics: list[NewTopic]) -> None:
+        """Create topics through this node."""
+        target = self.target  # the client lives as long as it
+        made = target.admin.create_topics(topics, operation_timeout=PATIENCE_S, request_timeout=PATIENCE_S)
+        for future in made.values():
+            future.result(PATIENCE_S)
 
     @property
     def internal(self) -> str:
@@ -56,13 +67,13 @@ class LocalNode:
 
 
 @contextlib.contextmanager
-def local_cluster() -> Iterator[list[LocalNode]]:
-    """Nodes that all vote."""
+def local_cluster(program: Sequence[str] = ()) -> Iterator[list[LocalNode]]:
+    """Nodes that all vote. ``program`` stands in for ``walrusmq``."""
     with tempfile.TemporaryDirectory() as name:
         nodes: list[LocalNode] = []
         try:
             for number in range(NODES):
-                node = LocalNode(Path(name) / f"node{number + 1}", nodes[0].internal if nodes else None)
+                node = LocalNode(Path(name) / f"node{number + 1}", nodes[0].internal if nodes else None, program)
                 node.start()
                 nodes.append(node)
             asyncio.run(_wait_for_votes(nodes[0].target))

@@ -11,7 +11,6 @@ from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.one_in_flight import CONNECT_TIMEOUT_S, OneInFlight, Request
 from benchmarks.process import cpu_s, resident_mb
 from benchmarks.requests import alter_retention
-from benchmarks.target import PATIENCE_S
 from benchmarks.throughput import Figure
 
 CALLERS = 64
@@ -41,7 +40,7 @@ def commands(scale: float) -> Figure:
     """Settings altered by 64 concurrent callers, each a topic of its own, through all nodes alike."""
     with local_cluster() as nodes:
         names = [f"topic-{number}" for number in range(CALLERS)]
-        _create(nodes[0], [NewTopic(name, 1, 1) for name in names])
+        nodes[0].create([NewTopic(name, 1, 1) for name in names])
         return asyncio.run(_alter(nodes, names, COMMAND_SECONDS * scale))
 
 
@@ -82,7 +81,7 @@ def many_topics(scale: float) -> Figure:
     with local_cluster() as nodes:
         topics = [NewTopic(f"topic-{number}", 1, 1) for number in range(int(MANY_TOPICS * scale))]
         began = time.perf_counter()
-        _create(nodes[0], topics)
+        nodes[0].create(topics)
         return {"create_ms": (time.perf_counter() - began) * 1000}
 
 
@@ -90,7 +89,7 @@ def many_partitions(scale: float) -> Figure:
     """Twenty thousand idle partitions on three nodes: the slowest start, the largest process, the busiest one."""
     with local_cluster() as nodes:
         for number in range(MANY_PARTITIONS // PARTITIONS_PER_TOPIC):
-            _create(nodes[0], [NewTopic(f"topic-{number}", max(1, int(PARTITIONS_PER_TOPIC * scale)), 1)])
+            nodes[0].create([NewTopic(f"topic-{number}", max(1, int(PARTITIONS_PER_TOPIC * scale)), 1)])
         starts_s = [_restart(node) for node in nodes]
         time.sleep(SETTLE_S * scale)
         pids = [pid for node in nodes if (pid := node.target.pid) is not None]
@@ -109,10 +108,3 @@ def many_partitions(scale: float) -> Figure:
 def _restart(node: LocalNode) -> float:
     node.stop()
     return node.start()
-
-
-def _create(node: LocalNode, topics: list[NewTopic]) -> None:
-    target = node.target  # the client lives as long as it
-    made = target.admin.create_topics(topics, operation_timeout=PATIENCE_S, request_timeout=PATIENCE_S)
-    for future in made.values():
-        future.result(PATIENCE_S)

@@ -31,6 +31,8 @@ UNITS = {
     "gap_p90_ms": "ms p90",
     "gap_max_ms": "ms at most",
     "rollovers": "rollovers",
+    "turn_max_ms": "ms of CPU in the longest turn",
+    "first_writes_turn_max_ms": "ms in the longest turn of the first writes",
     "ack_pause_ms": "ms without an acknowledgement",
     "read_pause_ms": "ms without a read",
     "commit_ms": "ms for a commit",

@@ -93,8 +93,7 @@ class Traffic:
 def rolling_restart(scale: float) -> Figure:
     """The longest pauses of a partition, and the longest commit. Raises RuntimeError if a record is lost."""
     with local_cluster() as nodes, ThreadPoolExecutor(1 + MEMBERS) as threads:
-        target = nodes[0].target  # the client lives as long as it
-        target.admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(PATIENCE_S)
+        nodes[0].create([NewTopic(TOPIC, PARTITIONS, 1)])
         traffic = Traffic(",".join(node.target.bootstrap for node in nodes))
         running = [threads.submit(traffic.consume) for _ in range(MEMBERS)]
         time.sleep(2 * CALM_S)

@@ -164,9 +164,7 @@ def _rolled_over_each_second(node: LocalNode) -> Iterator[None]:
 
 
 def _create(node: LocalNode, segment_entries: int) -> None:
-    target = node.target  # the client lives as long as it
-    topic = NewTopic(TOPIC, 1, 1, config={"walrus.segment.entries": str(segment_entries)})
-    target.admin.create_topics([topic])[TOPIC].result(PATIENCE_S)
+    node.create([NewTopic(TOPIC, 1, 1, config={"walrus.segment.entries": str(segment_entries)})])
 
 
 def _bootstrap(nodes: Sequence[LocalNode]) -> str:

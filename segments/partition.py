@@ -94,7 +94,6 @@ class Partition(PartitionLog):
         "sealed",
         "takes_directly",
         "thresholds",
-        "when_synced",
     )
 
     def __init__(
@@ -128,7 +127,6 @@ class Partition(PartitionLog):
         self.next_producers: Snapshot | None = None
         """Their state at the next segment's first offset, if `seal` couldn't write it."""
         self.acknowledgements = Acknowledgements()
-        self.when_synced = self._synced
         self._flush_offset = log.end_offset
         self.config = config
 
@@ -212,7 +210,7 @@ class Partition(PartitionLog):
         if end_offset >= thresholds.offset or log.position >= thresholds.position or now_ms >= thresholds.ms:
             self._passed_threshold(now_ms)
         if self._syncs_each:
-            self.shared.commit.request(log, self.when_synced)
+            self.shared.commit.request(log, self._synced)
             return base_offset, end_offset, append_time_ms, False
         self.high_watermark = end_offset
         self.high_position = log.position
@@ -253,7 +251,7 @@ class Partition(PartitionLog):
 
     def sync_soon(self) -> None:
         """Sync the open segment to its present end, whatever `fsync` says; see `when_acknowledged`."""
-        self.shared.commit.request(self.log, self.when_synced)
+        self.shared.commit.request(self.log, self._synced)
 
     def open_next(self, segment: OpenSegment, sealed: SealedSegment) -> None:
         """The rollover was recorded: `segment` takes the appends from now on."""
@@ -367,12 +365,12 @@ class Partition(PartitionLog):
         log = self.log
         if end_offset - self._flush_offset >= config.flush_messages:
             self._flush_offset = end_offset
-            self.shared.commit.request(log, self.when_synced)
+            self.shared.commit.request(log, self._synced)
             return False
         if config.durability is Durability.INTERVAL:
-            self.shared.commit.request_later(log, self.when_synced)
+            self.shared.commit.request_later(log, self._synced)
         if config.flush_ms != FOREVER:
-            self.shared.commit.request_within(log, self.when_synced, config.flush_ms)
+            self.shared.commit.request_within(log, self._synced, config.flush_ms)
         return True
 
     def _synced(self, sync: LogSync) -> None:

@@ -19,9 +19,11 @@ OTHER_FILES = 192
 #: Tried in this order where the hard limit can't be had as the soft one (macOS says "unlimited" and then refuses it).
 FALLBACK_FILE_LIMITS = (65_536, 10_240)
 
-#: Objects that make a collection of the youngest due, and how many of those make one of the next generation due. So a
-#: full one looks at some 50,000 objects, which takes 20 ms.
-GARBAGE_THRESHOLDS = (5_000, 5, 2)
+#: New objects that trigger a young collection, and how many collections each older generation sits out. The oldest then
+#: scans about 12,000 objects, which takes 5 ms.
+GARBAGE_THRESHOLDS = (3_000, 1, 0)
+#: The whole heap is scanned only after it has doubled, and has grown by this many objects (about 150 MB).
+FULL_SCAN_GROWTH = 2_000_000
 OLDEST_GENERATION = 2
 
 #: glibc's names for what ``mallopt`` sets (malloc.h).
@@ -64,9 +66,9 @@ def raise_file_limit() -> None:
 def collect_garbage_quickly() -> None:
     """Have full garbage collections look only at what is new since the last one.
 
-    With 10,000 partitions in use, one that looks at everything takes a tenth of a second, in which nobody is served.
-    What has survived a collection mostly stays as long as the process, and is freed all the same when nothing refers to
-    it. Only for what refers to itself everything is looked at again, each time that there is twice as much.
+    With 10,000 partitions, scanning everything takes a tenth of a second, in which nobody is served. Survivors are still
+    freed when their last reference goes, so partitions and groups must not be part of a reference cycle.
+    For smaller cycles, such as those of connections, the whole heap is scanned after it has grown a lot.
     """
     gc.freeze()
     gc.set_threshold(*GARBAGE_THRESHOLDS)
@@ -78,17 +80,17 @@ class _Survivors:
     """Called by the garbage collector before and after it works."""
 
     def __init__(self) -> None:
-        self._known = gc.get_freeze_count()
+        self._known = sys.getallocatedblocks()
         self._looks_at_all = False
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
         if phase != "stop" or info["generation"] != OLDEST_GENERATION:
             return
         gc.freeze()
-        count = gc.get_freeze_count()
+        count = sys.getallocatedblocks()  # gc.get_freeze_count() would walk over all objects
         if self._looks_at_all:
             self._known, self._looks_at_all = count, False
-        elif count > 2 * self._known:
+        elif count > self._known + max(self._known, FULL_SCAN_GROWTH):
             gc.unfreeze()
             self._looks_at_all = True
 

@@ -58,10 +58,10 @@ else:
     assert output_of(code) == "True"
 
 
-def test_full_collections_look_at_what_is_new_and_at_everything_when_there_is_twice_as_much() -> None:
+def test_full_collections_look_at_what_is_new_and_at_everything_after_much_growth() -> None:
     code = """
 import gc, weakref
-from walrusmq.broker.runtime.process import collect_garbage_quickly
+from walrusmq.broker.runtime.process import FULL_SCAN_GROWTH, collect_garbage_quickly
 class Circle:
     def __init__(self): self.me = self
 gc.collect()
@@ -73,9 +73,9 @@ new = len(gc.get_objects())
 del circle
 gc.collect()
 was_left = gone() is not None
-more = [[] for _ in range(2 * gc.get_freeze_count())]
+more = [object() for _ in range(FULL_SCAN_GROWTH + 10_000)]
 gc.collect()
 gc.collect()
-print(new < 100, was_left, gone() is None, gc.get_freeze_count() > len(more))
+print(new < 100, was_left, gone() is None, len(gc.get_objects()) < 100)
 """
     assert output_of(code) == "True True True True"
