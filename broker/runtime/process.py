@@ -66,7 +66,7 @@ def raise_file_limit() -> None:
 def collect_garbage_quickly() -> None:
     """Have full garbage collections look only at what is new since the last one.
 
-    With 10,000 partitions, scanning everything takes a tenth of a second, in which nobody is served. Survivors are still
+    With 10,000 partitions, scanning everything takes 100 ms, in which nobody is served. Survivors are still
     freed when their last reference goes, so partitions and groups must not be part of a reference cycle.
     For smaller cycles, such as those of connections, the whole heap is scanned after it has grown a lot.
     """
