@@ -96,7 +96,7 @@ class DataFolder:
         Ids that aren't given are the stored ones, in a new folder 1 and a random one; without ``may_found`` a new
         folder is nobody's, until `keep`. Raises DataFolderError.
         """
-        assert self._lock_fd is None, "the data folder is open already"
+        assert self._lock_fd is None, "the data folder is already open"
         try:
             self._make()
             self._refuse_foreign()
@@ -151,14 +151,15 @@ class DataFolder:
         for name in DATA_NAMES:
             if name in names:
                 raise FolderFormatError(
-                    f"the data folder {self.path} holds {name}/ but no {IDENTITY_NAME}, which says whose it is: "
-                    f"put that file back, or give this node another data.dir"
+                    f"the data folder {self.path} holds {name}/ but no {IDENTITY_NAME}, which identifies the node: "
+                    "put that file back, or give this node another data.dir"
                 )
         foreign = sorted(name for name in names if name not in HARMLESS_NAMES and not name.startswith("."))
         if foreign:
             raise ForeignFolder(
-                f"{self.path} is no data folder: it isn't empty (it holds {foreign[0]}), and has no {IDENTITY_NAME}: "
-                f"give this node a new or empty folder as data.dir, such as {self.path / 'walrus-data'}"
+                f"{self.path} isn't a data folder: it isn't empty (it holds {foreign[0]}), and has no "
+                f"{IDENTITY_NAME}: give this node a new or empty folder as data.dir, such as "
+                f"{self.path / 'walrus-data'}"
             )
 
     def _lock(self) -> None:
@@ -218,9 +219,9 @@ class DataFolder:
         if given is None or given == stored:
             return
         raise IdentityMismatch(
-            f"the data folder {self.path} belongs to {setting} {stored}, but {setting} is set to {given}: "
-            f"to go on with this data leave {setting} out (or set it to {stored}); "
-            f"for a node of its own, with {setting} {given}, give it another data.dir"
+            f"the data folder {self.path} belongs to {setting} {stored}, but {setting} is set to {given}: to keep "
+            f"this data, leave {setting} out (or set it to {stored}); for a separate node with {setting} {given}, "
+            "give it another data.dir"
         )
 
 

@@ -234,7 +234,7 @@ class Node:
     async def _start(self) -> None:
         settings = self.settings
         if settings.without_effect:
-            logger.info("these settings of Kafka's have no effect here: %s", ", ".join(settings.without_effect))
+            logger.info("these Kafka settings have no effect here: %s", ", ".join(settings.without_effect))
         identity = self._folder.open(settings.node_id, settings.cluster_id, may_found=not settings.join)
         self._opened.callback(self._folder.close)
         self._opened.push_async_callback(self.cluster.stop)
@@ -290,8 +290,8 @@ class Node:
         if not self.is_stuck:
             return self._stopping.result()
         logger.error(
-            "the disk holds up the stop for more than %g s: what was acknowledged is safe, the next start checks the"
-            " rest",
+            "the disk has blocked the shutdown for more than %g s: acknowledged records are safe, and the next start "
+            "checks the rest",
             MAX_STOP_S,
         )
         return None
@@ -387,7 +387,7 @@ class Node:
         if not self.is_serving:
             if self.failure is not None:
                 is_removed = isinstance(self.failure, RemovedFromCluster)
-                return [str(self.failure) if is_removed else f"the metadata log can't be followed: {self.failure}"]
+                return [str(self.failure) if is_removed else f"the metadata log can't be applied: {self.failure}"]
             if self._withdrawing is not None:
                 return [str(RemovedFromCluster(self.node_id))]
             return ["stopping" if self.is_stopping else "starting"]
@@ -413,8 +413,6 @@ class Node:
     def is_metadata_refused(self) -> bool:
         """Whether the disk refused the last command of the metadata log; the next one tries again."""
         return self.log.is_disk_failing
-
-    # --- inside
 
     @cached_property
     def _copies(self) -> SegmentCopies:
@@ -463,7 +461,7 @@ class Node:
             try:
                 await self.proposer.propose(command)
             except KafkaError as error:
-                logger.warning("this node still leads nothing new: end that with node drain --cancel (%s)", error)
+                logger.warning("this node is still draining: end that with node drain --cancel (%s)", error)
 
     def _start_coordinator(self) -> GroupCoordinator:
         from walrusmq.broker.groups.coordinator import GroupCoordinator
@@ -485,8 +483,8 @@ class Node:
         """A folder that the image doesn't know is removed: so an image that knows nothing must not be a mistake."""
         if self.log.is_new and self.store.has_folders:
             raise MetadataMissing(
-                f"{self._folder.path} holds topics but no metadata that knows them: put its metadata folder back, or"
-                " move its topics folder away to begin anew"
+                f"{self._folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
+                "its topics folder away to start empty"
             )
 
     async def _open_logs(self) -> None:
@@ -496,7 +494,7 @@ class Node:
         self._opened.push_async_callback(self.remote_reads.stop)
         self._opened.push_async_callback(self.hand_overs.finish)
         self._opened.push_async_callback(self._stop_emptying)
-        assert self.internal_address is not None, "others are listened to first"
+        assert self.internal_address is not None, "the internal listener starts first"
         me = Member(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))
         self.log = self.proposer.log = MetadataLog(

@@ -86,7 +86,7 @@ def scan_entries(data: bytes, position: int, next_index: int, term: int, limit_i
             fault = "its checksum doesn't match"
             break
         if entry_index != next_index or entry_term < term or kind not in KINDS:
-            fault = f"it is index {entry_index}, term {entry_term}, kind {kind}, which can't follow here"
+            fault = f"it has index {entry_index}, term {entry_term}, kind {kind}, which can't follow here"
             break
         entries.append(Entry(entry_index, entry_term, data[payload_start:end], kind))
         position = end

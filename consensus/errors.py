@@ -15,9 +15,9 @@ class MetadataDamaged(Exception):
         self.path = path
         self.finding = finding
         super().__init__(
-            f"{path}: {finding}. Confirmed metadata is lost or changed, so the node doesn't start on it. If it is the"
-            " only node, restore the metadata folder from a backup: records that came since are kept in topics. In a"
-            " cluster of several nodes, let it join again with a new data folder, and keep the old one for its records"
+            f"{path}: {finding}. Confirmed metadata is lost or changed, so the node won't start. If it is the only "
+            "node, restore the metadata folder from a backup: newer records are kept in topics. In a cluster of "
+            "several nodes, let it join again with a new data folder, and keep the old one for its records"
         )
 
 

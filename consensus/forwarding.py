@@ -66,7 +66,7 @@ class Forwarding:
     def send(self, command: bytes, answer: asyncio.Future[Any], until_s: float) -> None:
         """Forward the command to the leader, once. ``answer`` gets the result of applying it here, or the error."""
         if len(self.tasks) >= MAX_FORWARDED_PROPOSALS:
-            waiting = f"{len(self.tasks)} metadata commands wait for the controller already"
+            waiting = f"{len(self.tasks)} metadata commands are already waiting for the controller"
             fail(answer, TooManyProposals(f"{waiting}: try again later"))
             return
         task = asyncio.get_running_loop().create_task(self._find_taker(command, answer, until_s))
@@ -88,7 +88,7 @@ class Forwarding:
         while not answer.done():
             refusal = self._taker.refusal(command)
             if refusal is None and self._monotonic() >= until_s:
-                refusal = NoController("the cluster has no controller that could be reached: nothing was written")
+                refusal = NoController("the cluster has no reachable controller: nothing was written")
             if refusal is not None:
                 fail(answer, refusal)
             elif self._taker.takes(command, answer) or await self._forward(command, answer, until_s):
@@ -113,6 +113,6 @@ class Forwarding:
             fail(answer, ProposalUncertain("the metadata log has stopped: the outcome is unknown"))
             raise
         except Exception as fault:
-            logger.exception("passing a command on to node %d failed", leader)
-            fail(answer, ProposalUncertain(f"passing the command on failed ({fault}): its outcome is unknown"))
+            logger.exception("forwarding a command to node %d failed", leader)
+            fail(answer, ProposalUncertain(f"forwarding the command failed ({fault}): its outcome is unknown"))
         return True

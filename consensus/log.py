@@ -125,12 +125,12 @@ class DurableLog:
         Raises EntriesRefused if the disk took none, EntriesUncertain if it failed on the way; the log goes on from
         the entry before them in both cases, and the next append tries the disk again.
         """
-        assert entries[0].index == self.last_index + 1, "entries follow each other"
+        assert entries[0].index == self.last_index + 1, "entries are consecutive"
         if self._needs_new_file or self._end >= self._file_bytes:
             try:
                 self._start_file()
             except OSError as error:
-                raise EntriesRefused("a new file of the metadata log couldn't be made") from error
+                raise EntriesRefused("a new file of the metadata log couldn't be created") from error
         data = encode_entries(entries)
         self._write(data)
         try:
@@ -151,7 +151,7 @@ class DurableLog:
         A crash leaves the old ones or the new ones. Raises EntriesUncertain; the log then ends before the first of
         them, and the next append sees to it that the old ones are void, whatever the disk has of them.
         """
-        assert entries[0].index <= self.last_index, "only what is there can be replaced"
+        assert entries[0].index <= self.last_index, "only existing entries can be replaced"
         self.last_index, self.last_term = entries[0].index - 1, previous_term
         self._needs_new_file = True
         data = encode_entries(entries)
@@ -262,8 +262,8 @@ class DurableLog:
         """Raise MetadataDamaged if a confirmed entry is missing."""
         if synced_end is None:
             if scan.fault:
-                raise MetadataDamaged(path, self._describe(scan) + ", and so is the mark of how far it was synced")
-            logger.warning("%s: the mark of how far it was synced is damaged, the entries are whole", path)
+                raise MetadataDamaged(path, self._describe(scan) + ", and so is its sync marker")
+            logger.warning("%s: the sync marker is damaged, but the entries are intact", path)
         elif scan.end < synced_end:
             raise MetadataDamaged(path, self._describe(scan) + f", and the file was synced up to byte {synced_end}")
 
@@ -327,7 +327,7 @@ class DurableLog:
             self._files.fdatasync(self._fd)
         except OSError:
             self._needs_new_file = True
-            raise EntriesUncertain("the metadata log couldn't be written, nor cut back") from cause
+            raise EntriesUncertain("the metadata log couldn't be written or truncated") from cause
 
     def _write_mark(self) -> None:
         """Write down in the file how far it is synced. If that fails, the entries are safe, and a new file begins."""
@@ -335,4 +335,4 @@ class DurableLog:
             write_all(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
         except OSError as error:
             self._needs_new_file = True
-            logger.warning("%s: can't write down how far it is synced (%s)", self._path(self._first_indexes[-1]), error)
+            logger.warning("%s: can't write the sync marker (%s)", self._path(self._first_indexes[-1]), error)

@@ -85,7 +85,7 @@ def decode_header(data: bytes, path: str) -> LogFileHeader:
         raise MetadataDamaged(path, "the checksum of the log file's header doesn't match")
     magic, version, first_index, previous_term = _HEADER.unpack_from(data)
     if magic != MAGIC:
-        raise MetadataDamaged(path, "it doesn't begin as a log file does")
+        raise MetadataDamaged(path, "it doesn't have a log file's header")
     if version > FORMAT_VERSION:
         raise NewerFormat(path, version, FORMAT_VERSION)
     if version < FIRST_FORMAT_WITH_GENERATION:

@@ -122,8 +122,6 @@ class MetadataLog:
         self._purge_index = 0
         self._forwarding = Forwarding(self._config.node_id, self, peers, self._proposals, monotonic)
 
-    # --- what is known of it
-
     @property
     def applied_index(self) -> int:
         """The last entry that was applied."""
@@ -155,8 +153,6 @@ class MetadataLog:
     def is_new(self) -> bool:
         """Whether the log has never held anything."""
         return self.core.log.last_index == 0
-
-    # --- life
 
     async def start(self) -> None:
         """Restore the newest snapshot, apply the committed entries after it, and accept proposals.
@@ -211,8 +207,6 @@ class MetadataLog:
         if self._executor is not None:
             self._executor.shutdown()
         self._storage.close()
-
-    # --- what is asked of it
 
     def propose(self, command: bytes) -> asyncio.Future[Any]:
         """Propose a command to the group, whichever node leads it.
@@ -298,7 +292,7 @@ class MetadataLog:
     def refusal(self, command: bytes) -> KafkaError | None:
         """The error that refuses the command from anybody. None if there is none."""
         if self.failure is not None:
-            return LogNotRunning(f"the metadata log can't be followed any more: {self.failure}")
+            return LogNotRunning(f"the metadata log can't be applied any more: {self.failure}")
         if not self._is_running:
             return LogNotRunning("the metadata log isn't running: the node is starting or stopping")
         if len(command) > MAX_COMMAND_BYTES:
@@ -306,8 +300,6 @@ class MetadataLog:
                 f"a metadata command of {len(command)} bytes is above the {MAX_COMMAND_BYTES} allowed"
             )
         return None
-
-    # --- turns
 
     async def _drive(self) -> None:
         """Run a turn whenever there is something to do."""
@@ -408,8 +400,6 @@ class MetadataLog:
         if self._peers is not None:
             self._peers.send(message.to, message)
 
-    # --- the disk
-
     def _persist(self, now_s: float) -> None:
         """Start the next sync with everything that is waiting, unless one is running."""
         if self._persisting is not None or now_s < self._next_try_s or not (self._queue or self._purge_index):
@@ -451,14 +441,14 @@ class MetadataLog:
             return
         if self.is_disk_failing:
             self.is_disk_failing = False
-            logger.warning("the metadata log takes commands again")
+            logger.warning("the metadata log accepts commands again")
         for mark in gathered.marks:
             self.core.persisted(mark, now_s)
         if gathered.snapshot is not None:
             self._machine.restore(gathered.snapshot)
             self._proposals.passed(
                 gathered.snapshot.last_index,
-                lambda: ProposalUncertain("a snapshot came in place of the command's outcome, which is unknown"),
+                lambda: ProposalUncertain("a snapshot replaced the command's entry: the outcome is unknown"),
             )
             self._plan_snapshot(gathered.snapshot, self._storage.log.written_bytes)
         for message in gathered.messages:
@@ -500,14 +490,12 @@ class MetadataLog:
         self.failure = error
         self._is_running = False
         logger.critical(
-            "the metadata log can't be followed after entry %d: %s", self.applied_index, error, exc_info=error
+            "the metadata log can't be applied after entry %d: %s", self.applied_index, error, exc_info=error
         )
-        self._proposals.fail_from(0, lambda: ProposalUncertain(f"this node can't follow the metadata log: {error}"))
-        self._proposals.refuse_waiting(LogNotRunning(f"the metadata log can't be followed any more: {error}"))
+        self._proposals.fail_from(0, lambda: ProposalUncertain(f"this node can't apply the metadata log: {error}"))
+        self._proposals.refuse_waiting(LogNotRunning(f"the metadata log can't be applied any more: {error}"))
         if self._on_failure is not None:
             self._on_failure(error)
-
-    # --- snapshots
 
     def _keep_short(self) -> None:
         """Start a snapshot if one is due."""
@@ -518,7 +506,7 @@ class MetadataLog:
             return
         index = self.applied_index
         term = self.core.log.term_at(index)
-        assert term is not None, "what was applied last is there"
+        assert term is not None, "the last applied entry exists"
         self._machine.take_snapshot(partial(self._snapshot_taken, index, term))
         if self._machine.has_work:
             self._wake.set()

@@ -69,13 +69,11 @@ class Proposals:
         """Whether a proposal is waiting."""
         return bool(self._waiting)
 
-    # --- waiting to be taken
-
     def add(self, proposal: Proposal) -> None:
         """Raises TooManyProposals."""
         waiting_bytes = self._waiting_bytes + len(proposal.payload)
         if len(self._waiting) >= MAX_WAITING_PROPOSALS or waiting_bytes > MAX_WAITING_BYTES:
-            raise TooManyProposals(f"{len(self._waiting)} metadata commands wait already: try again later")
+            raise TooManyProposals(f"{len(self._waiting)} metadata commands are already waiting: try again later")
         self._waiting.append(proposal)
         self._waiting_bytes = waiting_bytes
 
@@ -99,8 +97,6 @@ class Proposals:
         self._waiting.clear()
         self._waiting_bytes = 0
 
-    # --- in the log
-
     def await_outcome(self, place: Place, answer: asyncio.Future[Any], until_s: float) -> None:
         """Report the outcome of the entry at this place to ``answer``, at once if it is known."""
         index, term = place
@@ -111,7 +107,7 @@ class Proposals:
             known = self._outcomes[index]
             _tell(undecided, known.term, known.result, known.refusal)
         else:
-            fail(answer, ProposalUncertain("the command's place in the log has been passed: its outcome is unknown"))
+            fail(answer, ProposalUncertain("the log has moved past the command's index: its outcome is unknown"))
 
     @contextlib.contextmanager
     def remembering(self) -> Iterator[None]:
@@ -171,7 +167,7 @@ def _tell(undecided: _Undecided, term: int, result: Any, refusal: KafkaError | N
     if answer.done():
         return
     if term != undecided.term:
-        answer.set_exception(ProposalRefused("another command was committed in its place: it took no effect"))
+        answer.set_exception(ProposalRefused("another command was committed in its place: it had no effect"))
     elif refusal is not None:
         answer.set_exception(refusal)
     else:

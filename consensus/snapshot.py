@@ -51,7 +51,7 @@ def decode_snapshot(content: bytes, path: str) -> tuple[Snapshot, bool]:
         raise MetadataDamaged(path, "the checksum of the snapshot's header doesn't match")
     magic, version, last_index, last_term, body_bytes, body_crc = _LAYOUT.unpack_from(content)
     if magic != MAGIC:
-        raise MetadataDamaged(path, "it doesn't begin as a snapshot does")
+        raise MetadataDamaged(path, "it doesn't have a snapshot's header")
     if version > FORMAT_VERSION:
         raise NewerFormat(path, version, FORMAT_VERSION)
     body = content[HEADER_BYTES:]

@@ -46,7 +46,8 @@ REQUEST_ERRORS = Metric(
 REQUEST_DURATION = Metric(
     "walrus_request_duration_seconds",
     Kind.HISTOGRAM,
-    "From a request to its answer, by API. A Fetch also waits for new records, as its client asks.",
+    "Time from request to response, by API. For Fetch, this includes the time that the client asked to wait for new "
+    "records.",
     ("api",),
 )
 BYTES_RECEIVED = Metric("walrus_bytes_received_total", Kind.COUNTER, "Bytes received from clients.")
@@ -119,7 +120,7 @@ ROLLOVERS = Metric(
 LEASE_TRANSITIONS = Metric(
     "walrus_lease_transitions_total",
     Kind.COUNTER,
-    "Leases on segments that this node was granted, that were revoked when another node took over, and that expired.",
+    "Segment leases on this node: granted, revoked when another node took over, or expired.",
     ("kind",),
 )
 

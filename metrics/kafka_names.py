@@ -15,7 +15,7 @@ TOPIC_PARTITIONS = Metric("kafka_topic_partitions", Kind.GAUGE, "Partitions of a
 CURRENT_OFFSET = Metric(
     "kafka_topic_partition_current_offset",
     Kind.GAUGE,
-    "The offset behind the last record that can be read.",
+    "The offset after the last record that can be read.",
     _PARTITION,
 )
 OLDEST_OFFSET = Metric(
@@ -25,7 +25,7 @@ LEADER = Metric("kafka_topic_partition_leader", Kind.GAUGE, "The node that leads
 LEADER_IS_PREFERRED = Metric(
     "kafka_topic_partition_leader_is_preferred",
     Kind.GAUGE,
-    "Always 1: leaders change as segments fill up, and each is as good as the other.",
+    "Always 1: leaders change as segments fill up, and none is preferred.",
     _PARTITION,
 )
 REPLICAS = Metric("kafka_topic_partition_replicas", Kind.GAUGE, "Nodes that hold the open segment.", _PARTITION)
@@ -50,7 +50,7 @@ GROUP_OFFSET_SUM = Metric(
 GROUP_LAG = Metric(
     "kafka_consumergroup_lag",
     Kind.GAUGE,
-    "Records in a partition that a group hasn't read, also while it has no members.",
+    "Records in a partition that a group hasn't read, even while it has no members.",
     _GROUP_PARTITION,
 )
 GROUP_LAG_SUM = Metric(
@@ -74,7 +74,7 @@ TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of the seg
 LEFT_OUT = Metric(
     "walrus_metrics_left_out",
     Kind.GAUGE,
-    "What has no series of its own: partitions above metrics.partitions, and groups above 1,000 a node.",
+    "Items without their own series: partitions beyond metrics.partitions, and groups beyond 1,000 per node.",
     ("kind",),
 )
 

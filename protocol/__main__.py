@@ -26,7 +26,7 @@ def main(arguments: list[str] | None = None) -> int:
     commands = parser.add_subparsers(dest="command", required=True)
     check = commands.add_parser("check", help="run test vectors through the codecs, both ways")
     check.add_argument(
-        "files", nargs="+", metavar="PATH", help="vectors, .jsonl or .jsonl.gz; of a folder, all of them"
+        "files", nargs="+", metavar="PATH", help="vector files (.jsonl or .jsonl.gz), or folders of them"
     )
     show = commands.add_parser("show", help="show the fields of a request and its response")
     show.add_argument("api", metavar="API", help="an API's name or key, or the name of another message")
@@ -89,7 +89,7 @@ def show_api(name: str, version: str) -> int:
     classes = _classes(name)
     if not classes:
         known = ", ".join([*(api.name for api in API_BY_KEY.values()), *MESSAGES_BY_NAME])
-        return _refuse(f"no API {name!r} is declared; these are: {known}")
+        return _refuse(f"no API {name!r} is declared; known APIs: {known}")
     if not version.isdecimal():
         return _refuse(f"{version!r} isn't a version")
     try:

@@ -107,7 +107,7 @@ def decode_request_header(buffer: Any, position: int = 0) -> tuple[RequestHeader
     try:
         api_and_version = _API_AND_VERSION.unpack_from(buffer, position)
     except struct.error:
-        raise MalformedMessage("the frame ends inside of the request header") from None
+        raise MalformedMessage("the frame ends inside the request header") from None
     header_codec = _header_codecs.get(api_and_version) or _find_header_codec(*api_and_version)
     return header_codec.decode(buffer, position, MAX_HEADER_FIELDS)
 

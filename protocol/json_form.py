@@ -62,7 +62,7 @@ def from_json(construct: Any, document: Any, path: str = "") -> Any:
             return from_json(construct.subcon, document, path)
         case Array():
             if not isinstance(document, list):
-                raise NotThatMessage(f"{path}: {document!r} is no list")
+                raise NotThatMessage(f"{path}: {document!r} isn't a list")
             return [from_json(construct.element, each, f"{path}[{index}]") for index, each in enumerate(document)]
         case Blob():
             return _from_base64(document, path)
@@ -170,7 +170,7 @@ def _from_base64(document: Any, path: str, *, url_safe: bool = False) -> bytes:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_" if url_safe else None, validate=True)
     except (binascii.Error, ValueError):
-        raise NotThatMessage(f"{path}: {_short(text)} is no base64") from None
+        raise NotThatMessage(f"{path}: {_short(text)} isn't base64") from None
 
 
 def _short(value: Any, max_characters: int = 80) -> str:

@@ -114,7 +114,7 @@ class UnsignedVarint(Construct):  # type: ignore[misc]
 
     def _build(self, value: int, stream: BytesIO, context: Any, path: str) -> int:
         if not isinstance(value, int) or not 0 <= value < 1 << self.bits:
-            raise ValueOutOfRange(f"{path}: {value!r} is no unsigned integer of {self.bits} bits")
+            raise ValueOutOfRange(f"{path}: {value!r} isn't an unsigned integer of {self.bits} bits")
         stream.write(write_uvarint(value))
         return value
 
@@ -129,7 +129,7 @@ class SignedVarint(UnsignedVarint):
     def _build(self, value: int, stream: BytesIO, context: Any, path: str) -> int:
         limit = 1 << (self.bits - 1)
         if not isinstance(value, int) or not -limit <= value < limit:
-            raise ValueOutOfRange(f"{path}: {value!r} is no integer of {self.bits} bits")
+            raise ValueOutOfRange(f"{path}: {value!r} isn't an integer of {self.bits} bits")
         super()._build(value << 1 if value >= 0 else ~(value << 1), stream, context, path)
         return value
 
@@ -171,7 +171,7 @@ class Prefixed(Construct):  # type: ignore[misc]
         if length == -1 and self.nullable:
             return None
         if not 0 <= length <= self.max_length:
-            raise MalformedMessage(f"{path}: {'null' if length == -1 else f'length {length}'} where that can't be")
+            raise MalformedMessage(f"{path}: {'null' if length == -1 else f'length {length}'} isn't allowed here")
         if length > remaining_bytes(stream):
             raise MalformedMessage(f"{path}: length {length}, but {remaining_bytes(stream)} bytes are left")
         return self._parse_content(length, stream, context, path)
@@ -183,7 +183,7 @@ class Prefixed(Construct):  # type: ignore[misc]
     def _build(self, value: Any, stream: BytesIO, context: Any, path: str) -> Any:
         if value is None:
             if not self.nullable:
-                raise ValueOutOfRange(f"{path}: null where that can't be")
+                raise ValueOutOfRange(f"{path}: null isn't allowed here")
             self._build_length(-1, stream, context, path)
         else:
             self._build_content(value, stream, context, path)
@@ -218,7 +218,7 @@ class Text(Prefixed):
 
     def _build_content(self, value: str, stream: BytesIO, context: Any, path: str) -> None:
         if not isinstance(value, str):
-            raise ValueOutOfRange(f"{path}: {value!r} is no string")
+            raise ValueOutOfRange(f"{path}: {value!r} isn't a string")
         try:
             data = self.encoded(value)
         except UnicodeEncodeError as error:

@@ -40,7 +40,7 @@ def _check_refusal(data: bytes) -> Iterator[str]:
         decode_batch(data)
     except REFUSALS:
         return
-    yield "taken, though it should be refused"
+    yield "accepted, though it should be refused"
 
 
 def _check_encoding(batch: RecordBatch, path: str) -> Iterator[str]:

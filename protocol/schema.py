@@ -117,7 +117,7 @@ def field(type: Any, versions: str, *, nullable: str = "none", tag: int | None =
     Without a default it is Kafka's: 0, false, "", an empty list, the zero UUID, a struct of defaults, even where null
     is allowed; but null for records.
     """
-    assert not isinstance(default, list), "an empty list is the default of every array, a fresh one for each message"
+    assert not isinstance(default, list), "arrays already default to a new empty list for each message"
     present = parse_versions(versions)
     tagged_versions = parse_versions(tagged or ("none" if tag is None else versions))
     flexible_versions = None if flexible is None else parse_versions(flexible)

@@ -57,10 +57,10 @@ def read_vectors(path: Path) -> Iterator[tuple[int, Vector]]:
             for number, line in enumerate(lines, 1):
                 vector = json.loads(line)
                 if not isinstance(vector, dict):
-                    raise UnreadableVectors(f"line {number} is no JSON object")
+                    raise UnreadableVectors(f"line {number} isn't a JSON object")
                 yield number, vector
     except json.JSONDecodeError as error:
-        raise UnreadableVectors(f"line {number} is no JSON: {error}") from None
+        raise UnreadableVectors(f"line {number} isn't JSON: {error}") from None
     except (OSError, EOFError, UnicodeDecodeError, zlib.error) as error:
         raise UnreadableVectors(getattr(error, "strerror", None) or str(error)) from None
 

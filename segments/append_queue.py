@@ -212,7 +212,7 @@ class AppendQueue:
         if line.refusal is not None or self._is_full(line, len(batch), sender):
             if refusal is not None:
                 raise refusal
-            too_much = partial(NotLeaderOrFollower, f"too much waits for {partition}: nothing was written")
+            too_much = partial(NotLeaderOrFollower, f"the append queue of {partition} is full: nothing was written")
             error = (line.refusal or too_much)()
             partition.refuse(batch, error, self._now_ms())
             raise error
@@ -275,7 +275,7 @@ class AppendQueue:
     def _not_unpacked(self, partition: Partition, batch: memoryview, error: BaseException) -> KafkaError:
         if isinstance(error, KafkaError):
             return error
-        logger.error("unpacking a batch for %s failed in an unexpected way", partition, exc_info=error)
+        logger.error("unpacking a batch for %s failed unexpectedly", partition, exc_info=error)
         refusal = KafkaStorageError(f"the batch couldn't be unpacked: {type(error).__name__}: {error}")
         partition.refuse(batch, refusal, self._now_ms())
         return refusal

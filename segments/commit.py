@@ -213,7 +213,7 @@ class CommitThread:
                 except OSError as error:
                     log.sync_error = error
                 except Exception as error:
-                    logger.exception("syncing %s failed in an unexpected way", log.file.path)
+                    logger.exception("syncing %s failed unexpectedly", log.file.path)
                     log.sync_error = OSError(errno.EIO, f"{type(error).__name__}: {error}")
                 if log.sync_error is not None:
                     self._counters.failed_syncs += 1

@@ -40,7 +40,7 @@ def write_part(files: Files, path: str, position: int, data: bytes) -> None:
         if position == 0:
             files.ftruncate(fd, 0)
         elif files.size(fd) != position:
-            raise PartOutOfOrder(f"{path} has {files.size(fd)} bytes by now, and not {position}")
+            raise PartOutOfOrder(f"{path} has {files.size(fd)} bytes, not {position}")
         write_exactly(files, fd, data, position)
         files.fdatasync(fd)
     finally:

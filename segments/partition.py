@@ -169,7 +169,7 @@ class Partition(PartitionLog):
             raise self._without_lease(batch, now_ms)
         size = len(batch)
         if size > self._max_message_bytes:
-            raise MessageTooLarge(f"a batch of {size} bytes: {self} takes at most {self._max_message_bytes}")
+            raise MessageTooLarge(f"a batch of {size} bytes: {self} accepts at most {self._max_message_bytes}")
         _, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
             check_fields(batch)
         )
@@ -180,7 +180,9 @@ class Partition(PartitionLog):
         elif max_timestamp > now_ms + self._after_max_ms or (
             base_timestamp < now_ms - self._before_max_ms and base_timestamp != -1
         ):
-            raise InvalidTimestamp(f"{self} refuses timestamps {base_timestamp} to {max_timestamp}: it is {now_ms}")
+            raise InvalidTimestamp(
+                f"{self} refuses timestamps {base_timestamp} to {max_timestamp}: the time is {now_ms}"
+            )
         elif attributes & LOG_APPEND_TIME:
             set_create_time(batch)
         if self.unloaded is not None:
@@ -300,14 +302,14 @@ class Partition(PartitionLog):
 
     def _without_lease(self, batch: memoryview, now_ms: int) -> KafkaError:
         """Another node may lead the segment by now, for all that this one knows."""
-        error = NotLeaderOrFollower(f"this node may not append to {self} until a controller answers it")
+        error = NotLeaderOrFollower(f"this node can't append to {self} until a controller answers it")
         self.refuse(batch, error, now_ms)
         return error
 
     def _refused(self, error: OSError, producer_id: int, epoch: int, sequence: int, now_ms: int) -> KafkaStorageError:
         self.shared.write_refused(self, error)
         self.thresholds.ms = AT_ONCE
-        refusal = KafkaStorageError(f"{self} couldn't be written, and nothing of the batch was: {error}")
+        refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
         if producer_id >= 0:
             self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
         return refusal

@@ -86,7 +86,7 @@ def _look_through(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[by
         fault = None
         if not least <= timestamp <= most and timestamp != NO_TIMESTAMP:
             late += 1
-            fault = f"timestamp {timestamp}, where {least} to {most} are taken"
+            fault = f"timestamp {timestamp}, where {least} to {most} are allowed"
         if needs_keys and key_bytes < 0:
             without_key += 1
             fault = NO_KEY

@@ -107,7 +107,7 @@ def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[Seal
         LogRecovery(files, fresh, producers, sealed, now_ms).scan(limit=log.position)
         log.indexes, log.index_files = fresh.indexes, fresh.index_files
     except OSError as error:
-        logger.error("%s can't be read, so the state of its producers is lost: %s", log.file.path, error)
+        logger.error("%s can't be read, so its producer state is lost: %s", log.file.path, error)
         producers.restore([])
         log.indexes.offsets.truncate(log.position)
         log.indexes.times.truncate(log.end_offset)

@@ -176,5 +176,5 @@ def append_error(partition: Partition, error: Exception) -> KafkaError:
     """What to answer when an append failed. After a defect nobody knows whether the batch was written."""
     if isinstance(error, KafkaError):
         return error
-    logger.error("an append to %s failed in an unexpected way", partition, exc_info=error)
+    logger.error("an append to %s failed unexpectedly", partition, exc_info=error)
     return NotEnoughReplicasAfterAppend(f"the append to {partition} failed: {type(error).__name__}: {error}")

@@ -287,7 +287,7 @@ class SegmentStore:
                     log_path = folder.file(segment_id, LOG, generation)
                     kept_path = folder.path_aside(log_path)
                     self.files.replace(log_path, kept_path)
-                    logger.warning("%s belongs to another node by now: it is kept as %s", log_path, kept_path)
+                    logger.warning("%s now belongs to another node: it is kept as %s", log_path, kept_path)
             folder.remove_segments(each for each in ours if each[0] < first_id or each[0] in moved)
             folder.remove_empty(segment_id for segment_id in folder.segment_ids() if segment_id < first_id)
 
@@ -454,4 +454,4 @@ def _write_ends(files: Files, folder: str, blocks: list[tuple[IndexFiles, IndexB
             index_files.write(block)
         leave_marker(files, folder, points)
     except OSError as error:
-        logger.warning("couldn't write where the logs end, so the next start scans them: %s", error)
+        logger.warning("couldn't record where the logs end, so the next start scans them: %s", error)

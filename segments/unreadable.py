@@ -81,7 +81,7 @@ def _note(partition: Partition, region: FileRegion | bytes, looking: Future[Unre
     if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
         known.add(found.start, found.end)
         logger.error(
-            "%s: consumers skip offsets %d to %d, which no client can read as their producer packed them (%s)",
+            "%s: consumers skip offsets %d to %d, because their producer wrote records that no client can read (%s)",
             partition,
             found.start,
             found.end - 1,

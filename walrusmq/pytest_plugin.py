@@ -36,14 +36,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.getgroup("walrusmq").addoption(
         "--walrus-bootstrap",
         metavar="HOST:PORT",
-        help="run the tests that use the fixture walrus against this broker, which may be Apache Kafka",
+        help="run the tests that use the walrus fixture against this broker, which may be Apache Kafka",
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the mark, for ``--strict-markers``."""
     config.addinivalue_line(
-        "markers", "walrus(**settings): how the fixture walrus starts its broker, as for walrusmq.testing.Broker"
+        "markers", "walrus(**settings): arguments for the walrus fixture's broker, as for walrusmq.testing.Broker"
     )
 
 
@@ -76,4 +76,4 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
         try:
             report.sections.append(("walrus", broker.summary()))
         except Exception as error:
-            report.sections.append(("walrus", f"{broker!r} can't be asked what it has: {error}"))
+            report.sections.append(("walrus", f"can't inspect {broker!r}: {error}"))

@@ -54,7 +54,7 @@ class Admission:
         """Make a node a learner, or let a member that comes back say where it is now."""
         log = self._proposer.log
         if not log.core.may_serve:
-            return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or not ready to be yet")
+            return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
         problem = self._problem_with(request)
         if problem is not None:
             return self._answer_join(*problem)
@@ -75,7 +75,7 @@ class Admission:
             logger.info("node %d joins from %s:%d", node_id, request.host, request.port)
             if len(log.core.configuration.members) == 2:
                 logger.warning(
-                    "of two nodes only node %d can control the cluster: add a third one, and any of them may fail",
+                    "with two nodes, only node %d can be the controller: add a third one, and any of them may fail",
                     self._me.node_id,
                 )
         return self._answer_join(ErrorCode.NONE, None, node_id)
@@ -84,7 +84,7 @@ class Admission:
         """Why a node can't be taken in."""
         here = Address(request.host, request.port)
         if not here.is_possible or (is_wildcard(here) and request.cluster_id is None):
-            return ErrorCode.INVALID_REQUEST, f"{here} is no address where others could reach the node"
+            return ErrorCode.INVALID_REQUEST, f"other nodes can't reach this node at {here}"
         if request.cluster_id is not None and request.cluster_id != self._me.cluster_id:
             return (
                 ErrorCode.INCONSISTENT_CLUSTER_ID,
@@ -94,20 +94,20 @@ class Admission:
         if request.feature_level < self._image.feature_level or request.format_version < FORMAT_VERSION:
             return (
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"the cluster is at feature level {self._image.feature_level}, and WalrusMQ {request.version} knows "
-                f"levels up to {request.feature_level}: start the node with a newer version",
+                f"the cluster is at feature level {self._image.feature_level}, and WalrusMQ {request.version} "
+                f"supports levels up to {request.feature_level}: start the node with a newer version",
             )
         if request.cluster_id is not None and not self._proposer.log.core.is_member(request.node_id):
             # who has registered was a member; if it is none now it was removed, or given up when a majority was lost
             if request.node_id in self._image.removed_nodes or request.node_id in self._image.nodes:
                 return ErrorCode.BROKER_ID_NOT_REGISTERED, str(RemovedFromCluster(request.node_id))
             # a controller that is being replaced may not have heard of it yet
-            return ErrorCode.REQUEST_TIMED_OUT, f"this controller doesn't know of node {request.node_id}"
+            return ErrorCode.REQUEST_TIMED_OUT, f"this controller doesn't know node {request.node_id}"
         if request.cluster_id is not None and request.node_id in self._image.removed_nodes:
             return ErrorCode.REQUEST_TIMED_OUT, f"node {request.node_id} is being removed from the cluster"
         if request.cluster_id is None and self._is_taken(request):
             is_gone = request.node_id in self._image.removed_nodes
-            whose = "was that of a node that has been removed" if is_gone else "is another node's"
+            whose = "belonged to a node that has been removed" if is_gone else "is another node's"
             return (
                 ErrorCode.DUPLICATE_BROKER_REGISTRATION,
                 f"node id {request.node_id} {whose}: choose another node.id, or leave it out",
@@ -210,6 +210,6 @@ class Admission:
             logger.info("the voters can't be changed yet, retrying: %s", error)
         else:
             voters = sorted(log.core.configuration.voters)
-            logger.info("the nodes that vote now are %s (voters: %d)", ", ".join(map(str, voters)), len(voters))
+            logger.info("the voters are now %s (voters: %d)", ", ".join(map(str, voters)), len(voters))
         finally:
             self._is_changing = False

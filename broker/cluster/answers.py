@@ -22,7 +22,7 @@ class Answers:
 
     def add(self, answers: Mapping[type, Answer]) -> None:
         """Answer these requests, too."""
-        assert not self._answers.keys() & answers.keys(), "a request is answered in one place"
+        assert not self._answers.keys() & answers.keys(), "a request type has only one handler"
         self._answers.update(answers)
 
     async def answer(self, request: Any, peer: Peer) -> Any:

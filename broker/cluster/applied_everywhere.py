@@ -79,7 +79,7 @@ class AppliedElsewhere:
             wanted.append((index, wait))
         else:
             self._wanted[node_id] = [(index, wait)]
-            self._tasks.run(self._ask_on(node_id), f"asking how far node {node_id} is")
+            self._tasks.run(self._ask_on(node_id), f"waiting for node {node_id} to catch up")
         return wait
 
     async def _ask_on(self, node_id: int) -> None:

@@ -72,10 +72,8 @@ class Cluster:
 
     def answer(self, load: Callable[[], Mapping[type, Answer]]) -> None:
         """Have requests of other nodes answered: ``load`` gives the answers when the first of those nodes is met."""
-        assert self._others is None, "answers are known before anybody asks"
+        assert self._others is None, "handlers are registered before the first request"
         self._answers.append(load)
-
-    # --- life
 
     async def listen(self) -> None:
         """Listen to other nodes, before the metadata log is there. Raises OSError, SecretNeeded."""
@@ -91,7 +89,7 @@ class Cluster:
 
         Waits until there is one. Raises JoinRefused, OSError, SecretNeeded.
         """
-        assert self._settings.join is not None, "a folder that is nobody's is to join"
+        assert self._settings.join is not None, "a folder without an identity must join a cluster"
         others = await self._meet()
         joined = await others.peers.join(self._settings.node_id, self._settings.join)
         return Identity(joined.node_id, joined.cluster_id, has_joined=True)
@@ -107,8 +105,8 @@ class Cluster:
         if self._others is None and log.is_alone:
             if join:
                 raise OwnCluster(
-                    f"{folder} belongs to a node that founded a cluster of its own, {self._me.cluster_id}: "
-                    "to join another one, start with an empty data.dir; to go on with this one, leave join out"
+                    f"{folder} belongs to a node that founded a cluster of its own, {self._me.cluster_id}: to join "
+                    "another one, start with an empty data.dir; to keep this one, leave join out"
                 )
             assert self._door is not None, "it listens first"
             asyncio.get_running_loop().add_reader(self._door.fileno(), self._knocked)
@@ -119,7 +117,7 @@ class Cluster:
         others = self._others
         if not log.core.configuration.members and not others.peers.has_met:
             if not join:
-                raise MembersUnknown(f"{folder} is a member's that knows no other yet: set join")
+                raise MembersUnknown(f"{folder} belongs to a node that knows no other member yet: set join")
             await others.peers.meet_again(join)
         others.start()
 
@@ -145,8 +143,6 @@ class Cluster:
         if self._others is not None:
             await self._others.stop()
         self._close_door()
-
-    # --- the others
 
     def _open_door(self) -> socket.socket:
         listen = self._settings.internal_listen
@@ -214,8 +210,6 @@ class Cluster:
         """Where other machines reach this one if it listens there."""
         return listen if self._others is None else self._others.peers.reached_at(listen)
 
-    # --- what is asked of them
-
     async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Have another node answer a request. Raises NotSent, OutcomeUnknown."""
         if self._others is None:
@@ -248,8 +242,6 @@ class Cluster:
     async def remove_node(self, node_id: int) -> Outcome:
         """Have a node removed for good, and wait until it is gone."""
         return await (await self._meet()).removal.remove_node(node_id)
-
-    # --- the metadata log's side
 
     def on_turn(self, now_s: float) -> None:
         """The log has moved on."""

@@ -14,8 +14,8 @@ class RemovedFromCluster(Exception):
 
     def __init__(self, node_id: int) -> None:
         super().__init__(
-            f"node {node_id} was removed from the cluster, and its id isn't given again: to have this machine join"
-            " anew, start it with an empty data.dir, with join, and without node.id or with one that was never used"
+            f"node {node_id} was removed from the cluster, and its id can't be reused: to add this machine again, "
+            "start it with an empty data.dir, with join, and without node.id or with one that was never used"
         )
 
 

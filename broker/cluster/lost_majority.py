@@ -75,7 +75,7 @@ class StoppedMember:
         self._storage = GroupStorage(os.path.join(self._folder.path, "metadata"), files)
         try:
             if identity is None:
-                raise NotRecoverable(f"{self._folder.path} is no node's data folder yet")
+                raise NotRecoverable(f"{self._folder.path} isn't a node's data folder yet")
             self.node_id = identity.node_id
             self.cluster_id = identity.cluster_id
             self._has_joined = identity.has_joined
@@ -114,20 +114,20 @@ class StoppedMember:
         voters = self.members.voters
         everybody = {member.node_id for member in self.members.members}
         if self.node_id not in self._image.nodes or (self._has_joined and self.node_id not in everybody):
-            raise NotRecoverable(f"node {self.node_id} has nothing of the cluster's metadata yet: recover another node")
+            raise NotRecoverable(f"node {self.node_id} has none of the cluster's metadata yet: recover another node")
         if not everybody or voters == {self.node_id}:
-            raise NotRecoverable(f"node {self.node_id} needs no other node to decide: start it with `walrusmq serve`")
+            raise NotRecoverable(f"node {self.node_id} is a majority by itself: start it with `walrusmq serve`")
         if self.node_id in lost:
             raise NotRecoverable(f"node {self.node_id} is this one: it can't be lost")
         unknown = sorted(set(lost) - everybody)
         if unknown:
             known = ", ".join(map(str, sorted(everybody)))
-            raise NotRecoverable(f"node {unknown[0]} is no member of the cluster: the members are {known}")
+            raise NotRecoverable(f"node {unknown[0]} isn't a member of the cluster: the members are {known}")
         left = voters - set(lost)
         if len(left) > len(voters) // 2:
             raise NotRecoverable(
-                f"{len(left)} of {len(voters)} voters are left ({', '.join(map(str, sorted(left)))}): a majority."
-                " Start them, and they go on by themselves"
+                f"{len(left)} of {len(voters)} voters are left ({', '.join(map(str, sorted(left)))}): a majority. "
+                "Start them, and the cluster recovers by itself"
             )
         stranded = Counter(topic.name for topic, _, partition in self._image.partitions() if _is_hurt(partition, lost))
         return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)

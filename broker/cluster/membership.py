@@ -111,7 +111,7 @@ class Joining:
             if controller is None:
                 return None, f"{address}: {response.error_message}"
             address = controller
-        return None, f"{address} names no controller that can be reached"
+        return None, f"{address} doesn't know a reachable controller"
 
 
 def members_in(response: JoinClusterResponse) -> dict[int, Address]:

@@ -80,8 +80,6 @@ class NodeFacts:
         """Where this node listens to others."""
         self._shared_work = SharedWork()
 
-    # --- of this node
-
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
         """What only this node knows of itself."""
         return await self._shared_work.outcome(DescribeNodeRequest, self._own_facts)
@@ -124,8 +122,6 @@ class NodeFacts:
             state.heard_ms_ago = NEVER if ago_s == float("inf") else int(ago_s * 1000)
         return state
 
-    # --- of all
-
     async def describe_members(self) -> DescribeMembersResponse:
         """How far each member has the metadata log: by the controller, or as this node sees it if that can't be had."""
         own = self.own_view()
@@ -152,7 +148,7 @@ class NodeFacts:
         answers = dict(zip(ids, await asyncio.gather(*map(self._facts_of, ids)), strict=True))
         facts = {node_id: each for node_id, each in answers.items() if isinstance(each, DescribeNodeResponse)}
         problems = [
-            f"node {node_id} doesn't tell of itself: {each}"
+            f"node {node_id} didn't report its status: {each}"
             for node_id, each in answers.items()
             if isinstance(each, str) and self._image.is_live(node_id)
         ]
@@ -161,11 +157,9 @@ class NodeFacts:
         if log.is_alone:
             heard = {self._me.node_id: 0}
         elif controller == NOBODY:
-            problems.append("there is no controller now: what is shown of the nodes is what was last decided")
+            problems.append("there is no controller now: showing the last known state of the nodes")
         elif controller not in facts:
-            problems.append(
-                f"the controller, node {controller}, doesn't answer: when it heard of the nodes isn't known"
-            )
+            problems.append(f"the controller, node {controller}, doesn't answer: heartbeat times are unknown")
         details = [self._details(node_id, facts.get(node_id), heard) for node_id in ids]
         for each in details:
             each.host, each.port = address_of(each.node_id) or ("", 0)

@@ -99,8 +99,6 @@ class Others:
             }
         )
 
-    # --- life
-
     async def listen(self, listening: socket.socket | None) -> HostPort:
         """Let others connect, at a socket that listens already or where the setting says; gives the real address.
 
@@ -115,7 +113,7 @@ class Others:
         self.peers.open()
         self._image.subscribe(self._follow)
         self.controller.start()
-        self._tasks.run(self.membership.watch(), "watching over the membership")
+        self._tasks.run(self.membership.watch(), "monitoring the membership")
         self.on_turn(self._clock.monotonic())
 
     async def stop(self) -> None:
@@ -166,8 +164,6 @@ class Others:
         change = next_change(members, log.leader, leaving=image.removed_nodes, able=able, silent=nobody, lost=nobody)
         return change is not None
 
-    # --- asking others
-
     async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Have a node answer a request, this one too. Raises NotSent, OutcomeUnknown."""
         if node_id != self._me.node_id:
@@ -192,12 +188,10 @@ class Others:
     def _lost(self, node_id: int) -> None:
         self._applied_elsewhere.forget(node_id)
 
-    # --- answering others
-
     async def _take_in(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
         """A node wants to join, or is a member and says where it is."""
         if request.cluster_id is not None and request.node_id != peer.node_id:
-            raise InvalidRequest(f"node {peer.node_id} can't say where node {request.node_id} is")
+            raise InvalidRequest(f"node {peer.node_id} can't change the address of node {request.node_id}")
         log = self._proposer.log
         if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
             # the first other node is told where this one is: the log must say it before

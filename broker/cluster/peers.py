@@ -81,8 +81,6 @@ class Peers:
         """Nodes of which the log has told that they aren't listened to."""
         self._is_open = False
 
-    # --- life
-
     async def listen(self, listening: socket.socket | None) -> HostPort:
         """Let others connect, at a socket that listens already or where the setting says; gives the real address.
 
@@ -115,8 +113,6 @@ class Peers:
         await self._relays.stop()
         await self.transport.stop()
 
-    # --- who the others are
-
     @property
     def has_met(self) -> bool:
         """Whether this node was told where others are."""
@@ -145,8 +141,6 @@ class Peers:
         """Whether the node belongs to the cluster, by the log or by a controller's word."""
         return self._proposer.log.core.is_member(node_id) or node_id in self._introduced
 
-    # --- where this node is
-
     def reached_at(self, listen: HostPort) -> HostPort:
         """Where other machines reach this node if it listens there: for a wildcard, by its way to the others."""
         return reachable(listen, self._towards)
@@ -174,14 +168,12 @@ class Peers:
             version=walrusmq.__version__, format_version=FORMAT_VERSION, feature_level=FEATURE_LEVEL,
         )  # fmt: skip
 
-    # --- the transport's Receiver
-
     def received(self, node_id: int, message: Message) -> None:
         """A message of Raft's has come. It counts only if it is a member's, and sound."""
         if not self._is_open:
             return
         if not self._is_member(node_id):
-            self._ignore(node_id, "it is no member of the cluster")
+            self._ignore(node_id, "it isn't a member of the cluster")
             return
         try:
             self._proposer.log.received(message)
@@ -199,9 +191,9 @@ class Peers:
     async def serve(self, request: Any, peer: Peer) -> Any:
         """Answer another node's request. Who isn't a member may only ask to become one."""
         if not self._is_open:
-            raise InvalidRequest("this node is starting, and no member of its cluster yet")
+            raise InvalidRequest("this node is starting, and isn't a member of its cluster yet")
         if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
-            raise InvalidRequest(f"node {peer.node_id} is no member of the cluster")
+            raise InvalidRequest(f"node {peer.node_id} isn't a member of the cluster")
         return await self._answers.answer(request, peer)
 
     def is_expected(self, node_id: int) -> bool:
@@ -215,8 +207,6 @@ class Peers:
     def peer_down(self, node_id: int) -> None:
         """It may have ended."""
         self._when_lost(node_id)
-
-    # --- sending
 
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Have another node answer a request. Raises NotSent, OutcomeUnknown."""

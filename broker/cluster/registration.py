@@ -117,7 +117,7 @@ class Registration:
                 await self._proposer.propose(EndSession(node_id=self._me.node_id, incarnation=incarnation))
         except (KafkaError, TimeoutError) as error:
             why = str(error) or f"there was no answer within {timeout_s:g} s"
-            logger.info("couldn't tell the other nodes of the stop, so they will notice it by themselves: %s", why)
+            logger.info("couldn't announce the shutdown, so the other nodes will have to detect it: %s", why)
             return
         await log.hand_over({live.id for live in self._image.live_nodes}, max(0.0, until_s - now_s()))
         with contextlib.suppress(TimeoutError):

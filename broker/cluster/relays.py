@@ -68,7 +68,7 @@ class Relays:
         try:
             await self._relayed(node_id, to_wire([message]), CALL_TIMEOUT_MS)
         except TransportError as error:
-            logger.debug("a message of Raft's to node %d couldn't be relayed: %s", node_id, error)
+            logger.debug("a Raft message to node %d couldn't be relayed: %s", node_id, error)
         finally:
             self._messages_under_way -= 1
 
@@ -96,7 +96,7 @@ class Relays:
             return answer
         # another one may reach it: they take turns
         self._relay_to[node_id] = others[(others.index(relay) + 1) % len(others)]
-        told = f"node {relay} couldn't pass a request on to node {node_id}: {response.error_message}"
+        told = f"node {relay} couldn't relay a request to node {node_id}: {response.error_message}"
         raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(told)
 
     async def answer(self, request: RelayRequest, peer: Peer) -> RelayResponse:
@@ -104,7 +104,7 @@ class Relays:
         if request.to == self._transport.identity.node_id:
             return await self._take(request, peer)
         if request.sender != peer.node_id:
-            raise InvalidRequest(f"node {peer.node_id} can't have a request of node {request.sender} relayed")
+            raise InvalidRequest(f"node {peer.node_id} can't relay a request on behalf of node {request.sender}")
         timeout_ms = min(request.timeout_ms, CALL_TIMEOUT_MS)
         try:
             response: RelayResponse = await self._transport.request(request.to, request, timeout_ms)

@@ -55,7 +55,7 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
     holds partitions stays, dead or not, since nobody else has them.
     """
     if node_id in image.removed_nodes:
-        raise NodeNotRegistered(f"node {node_id} has been removed already")
+        raise NodeNotRegistered(f"node {node_id} has already been removed")
     if node_id not in image.nodes and members.member(node_id) is None:
         known = ", ".join(map(str, sorted(image.nodes)))
         raise NodeNotRegistered(f"there is no node {node_id}: the cluster has {known}")
@@ -64,14 +64,14 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
         if staying:
             _check_majority(node_id, staying, reached)
         elif not (members.learners & reached) - image.removed_nodes:
-            raise LastVoter(f"node {node_id} is the only one that votes: without it there is no cluster")
+            raise LastVoter(f"node {node_id} is the only voter: without it there is no cluster")
     held = sorted(f"{topic.name}-{index}" for topic, index, _ in image.partitions_on(node_id))
     if held:
         named = ", ".join(held[:MAX_LISTED_PARTITIONS])
         rest = f" and {len(held) - MAX_LISTED_PARTITIONS} more" if len(held) > MAX_LISTED_PARTITIONS else ""
         raise NodeInUse(
-            f"node {node_id} holds {len(held)} partition(s) of which there is no other copy: {named}{rest}. What is in"
-            " them would be lost: start the node, so that it can hand them on, or delete these topics"
+            f"node {node_id} holds the only copy of {len(held)} partition(s): {named}{rest}. Their records would be "
+            "lost: start the node, so that it can hand them over, or delete these topics"
         )
 
 
@@ -126,13 +126,15 @@ class Removal:
         if outcome.code != ErrorCode.NONE:
             return outcome
         if not await _comes_true(lambda: self._is_known(node_id), until_s):
-            return Outcome(ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't heard of it yet")
+            return Outcome(
+                ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't applied the change yet"
+            )
         if node_id == self._me.node_id:  # it won't hear of the rest
             return outcome
         if not await _comes_true(lambda: not self._is_member(node_id), until_s):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT,
-                f"node {node_id} was removed, but has its vote still: it goes as soon as there is a controller",
+                f"node {node_id} was removed, but remains a voter until there is a controller",
             )
         await self._proposer.others_have_applied()
         return outcome
@@ -149,7 +151,7 @@ class Removal:
                 return DONE
             if asyncio.get_running_loop().time() >= until_s:
                 if is_uncertain:
-                    message = f"whether node {node_id} was removed isn't known: {outcome.message}"
+                    message = f"node {node_id} may or may not have been removed: {outcome.message}"
                     return Outcome(ErrorCode.REQUEST_TIMED_OUT, message)
                 return outcome
             await asyncio.sleep(LOOK_AGAIN_S)
@@ -195,7 +197,7 @@ class Removal:
         async with self._is_deciding:
             core = self._proposer.log.core
             if not core.may_serve:
-                raise NoController("this node isn't the controller, or not ready to be yet: nothing was done")
+                raise NoController("this node isn't the controller, or isn't ready yet: nothing was done")
             members = core.configuration
             if node_id in self._image.removed_nodes and members.member(node_id) is not None:
                 return  # it is being taken out
@@ -219,13 +221,13 @@ class Removal:
         try:
             left: EmptyNodeResponse = await self._ask(node_id, EmptyNodeRequest(), CALL_TIMEOUT_MS)
         except TransportError as error:
-            return f"node {node_id} holds segments of which there is no other copy, and can't be reached: {error}"
+            return f"node {node_id} holds the only copy of some segments, and can't be reached: {error}"
         if left.error_code:
-            raise error_for(left.error_code, f"node {node_id} can't hand on what it holds: {left.error_message}")
+            raise error_for(left.error_code, f"node {node_id} can't hand over its data: {left.error_message}")
         problem = f" ({left.problem})" if left.problem else ""
         return (
-            f"node {node_id} hands on what it holds before it leaves. Left: {left.partitions_led} partition(s) that it"
-            f" leads, {left.segments} sealed segment(s) with {left.size_bytes / 1e6:.1f} MB{problem}"
+            f"node {node_id} is handing over its data before it leaves. Left: {left.partitions_led} partition(s) that "
+            f"it leads, {left.segments} sealed segment(s) with {left.size_bytes / 1e6:.1f} MB{problem}"
         )
 
     def on_turn(self) -> None:
@@ -241,7 +243,7 @@ class Removal:
         self._is_changing = True
         others = [node_id for node_id in gone if node_id != self._me.node_id]
         if others:
-            self._tasks.run(self._take_out(others[0]), f"taking node {others[0]} out of the members")
+            self._tasks.run(self._take_out(others[0]), f"removing node {others[0]} from the membership")
         else:
             self._tasks.run(self._hand_over(), "handing over")
 
@@ -276,7 +278,7 @@ class Removal:
     def _reached(self) -> set[int]:
         """The members that have been heard within an election's time, and this node."""
         core = self._proposer.log.core
-        assert core.leadership is not None, "only the leader hears of the others"
+        assert core.leadership is not None, "only the leader tracks the other nodes"
         since_s = self._clock.monotonic() - core.config.election_most_s
         heard = {each.node_id for each in core.configuration.members if core.leadership.heard_s(each.node_id) > since_s}
         return heard | {self._me.node_id}

@@ -127,8 +127,6 @@ class SessionWatch:
         """Whether this node decides now."""
         return self._elected_s is not None
 
-    # --- what the image says
-
     def registered(self, node_id: int, incarnation: int, now_s: float) -> None:
         """A node has started anew: it must be heard within its first session."""
         self._sessions[node_id] = _Session(incarnation, now_s + self._patience_s)
@@ -149,8 +147,6 @@ class SessionWatch:
     def restore(self, live: Iterable[tuple[int, int]], now_s: float) -> None:
         """The image was replaced as a whole: these nodes are live, with these incarnations."""
         self._sessions = {node_id: _Session(incarnation, now_s + self._patience_s) for node_id, incarnation in live}
-
-    # --- being the controller
 
     def elected(self, now_s: float) -> None:
         """This node controls from now on: to be called once it has applied all that earlier terms have committed."""

@@ -159,7 +159,7 @@ class GroupCoordinator:
     def groups(self) -> Iterable[Group]:
         """All groups that are loaded. Raises CoordinatorLoadInProgress while some aren't."""
         if self.is_loading:
-            raise CoordinatorLoadInProgress("groups are still being read")
+            raise CoordinatorLoadInProgress("groups are still loading")
         return list(self._groups.values())
 
     def new_member_id(self, name: str) -> str:
@@ -177,7 +177,7 @@ class GroupCoordinator:
         for effect in group.take_effects():
             match effect:
                 case Reply(to, response):
-                    assert isinstance(to, Deferred), "a group answers through what its handler gave it"
+                    assert isinstance(to, Deferred), "a group responds through its handler's callback"
                     self._waiting.pop(to, None)
                     to.resolve(response)
                 case Store(generation, value):
@@ -317,7 +317,7 @@ class GroupCoordinator:
             try:
                 await self._load(partition)
             except KafkaError as error:
-                logger.error("%s can't be read, its groups are unavailable (%s): trying again", partition, error)
+                logger.error("%s can't be read, its groups are unavailable (%s): retrying", partition, error)
                 pause_s = min(2 * pause_s, LONGEST_LOAD_PAUSE_S)
             else:
                 self.committed.sweep()

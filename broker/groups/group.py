@@ -206,7 +206,7 @@ class Group:
             raise UnknownMemberId(f"group {self.group_id} has members: only they can commit")
         member = self._member_in_generation(member_id, instance_id, generation)
         if self.state is GroupState.COMPLETING_REBALANCE:
-            raise RebalanceInProgress(f"group {self.group_id} waits for its leader's assignments")
+            raise RebalanceInProgress(f"group {self.group_id} is waiting for its leader's assignments")
         self._touch(member, now_ms)
 
     def stored(self, generation: int, error: KafkaError | None, now_ms: int) -> None:
@@ -269,11 +269,9 @@ class Group:
             if member is not None:
                 self._remove(member.member_id, GroupMaxSizeReached(f"group {self.group_id} is full"))
                 self._go_on(now_ms)
-            raise GroupMaxSizeReached(
-                f"group {self.group_id} has {self._limits.max_size} members, and no room for more"
-            )
+            raise GroupMaxSizeReached(f"group {self.group_id} has {self._limits.max_size} members, which is the limit")
         if max((len(each.metadata) for each in request.protocols), default=0) > self._limits.max_record_bytes:
-            raise GroupMaxSizeReached(f"a member's metadata has at most {self._limits.max_record_bytes} bytes")
+            raise GroupMaxSizeReached(f"a member's metadata is limited to {self._limits.max_record_bytes} bytes")
         if not self._can_do(request):
             raise InconsistentGroupProtocol(f"the member has no protocol that all members of {self.group_id} support")
 
@@ -564,7 +562,7 @@ class Group:
         self._pending.end(now_ms)
         ended = [m for m in self.members.values() if self._has_session(m) and now_ms >= m.deadline_ms]
         for member in ended:
-            self._remove(member.member_id, UnknownMemberId("the member's session has ended"))
+            self._remove(member.member_id, UnknownMemberId("the member's session has expired"))
         self._go_on(now_ms)
 
     def _has_session(self, member: Member) -> bool:

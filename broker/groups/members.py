@@ -148,7 +148,7 @@ def bytes_of_member(member: Member) -> int:
 def check_group_id(group_id: str) -> None:
     """Raise InvalidGroupId for an id that no new group may have."""
     if len(group_id) > MAX_GROUP_ID_LENGTH:
-        raise InvalidGroupId(f"a group's id has up to {MAX_GROUP_ID_LENGTH} characters, not {len(group_id)}")
+        raise InvalidGroupId(f"a group's id can have at most {MAX_GROUP_ID_LENGTH} characters, not {len(group_id)}")
 
 
 def check_names(member: Member) -> None:
@@ -156,7 +156,7 @@ def check_names(member: Member) -> None:
     protocols = (name for name, _ in member.protocols)
     for name in (member.client_id, member.instance_id, member.protocol_type, *protocols):
         if name is not None and len(name) > MAX_NAME_LENGTH:
-            raise InvalidRequest(f"a name in a group has up to {MAX_NAME_LENGTH} characters, not {len(name)}")
+            raise InvalidRequest(f"a name in a group can have at most {MAX_NAME_LENGTH} characters, not {len(name)}")
 
 
 @dataclass(slots=True, frozen=True)

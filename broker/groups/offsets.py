@@ -201,7 +201,7 @@ def decode_record(record: Record) -> OffsetRecord:
             raise UnknownRecord(f"a value of version {version}")
         return OffsetRecord(key, _decoded(_VALUE_TYPES[kind], version, record.value))
     except (MalformedMessage, error) as fault:
-        raise UnknownRecord(f"a record that isn't whole: {fault}") from fault
+        raise UnknownRecord(f"an incomplete record: {fault}") from fault
 
 
 def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset) -> OffsetRecord:

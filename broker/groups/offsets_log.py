@@ -124,7 +124,7 @@ class OffsetsLog:
     def check_loaded(self, group_id: str) -> None:
         """Raise CoordinatorLoadInProgress while the partition that has a group is being read. As `partition_of`."""
         if self.partition_of(group_id).index in self.loading:
-            raise CoordinatorLoadInProgress(f"the groups beside {group_id} are still being read")
+            raise CoordinatorLoadInProgress(f"the partition that stores group {group_id} is still loading")
 
     def leader_of(self, group_id: str) -> int:
         """The node that leads that partition, whether or not it is live. Raises NotCoordinator."""
@@ -153,7 +153,7 @@ class OffsetsLog:
             except TopicAlreadyExists:
                 return
             except KafkaError as error:
-                raise CoordinatorNotAvailable(f"{OFFSETS_TOPIC} can't be made: {error}") from error
+                raise CoordinatorNotAvailable(f"{OFFSETS_TOPIC} can't be created: {error}") from error
 
     def append(
         self,
@@ -265,7 +265,7 @@ class _Wait:
             self._answer(outcome)
 
     def _timed_out(self) -> None:
-        self._answer(CoordinatorNotAvailable("the disk takes too long: what was to be stored may yet be"))
+        self._answer(CoordinatorNotAvailable("the disk is too slow: the write may still succeed"))
 
     def _answer(self, error: KafkaError | None) -> None:
         self.has_answered = True
@@ -282,4 +282,4 @@ def coordinator_error(error: KafkaError) -> KafkaError:
 
 
 def _no_topic() -> NotCoordinator:
-    return NotCoordinator(f"there is no {OFFSETS_TOPIC} yet: FindCoordinator makes it")
+    return NotCoordinator(f"there is no {OFFSETS_TOPIC} yet: FindCoordinator creates it")

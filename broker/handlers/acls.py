@@ -71,5 +71,5 @@ def _is_unknown_rule(rule: AclCreation) -> bool:
 
 def _refuse(context: Context) -> object:
     """Close the connection, as Kafka does for what it can't read."""
-    context.connection.refuse(f"an ACL request with a type or an operation that is unknown ({UNKNOWN})")
+    context.connection.refuse(f"an ACL request with an unknown type or operation ({UNKNOWN})")
     return NO_ANSWER

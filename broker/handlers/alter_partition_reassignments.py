@@ -111,7 +111,7 @@ def _plan(
 async def _do(node: Services, move: _Move, until_s: float) -> None:
     try:
         if asyncio.get_running_loop().time() >= until_s:
-            raise RequestTimedOut("the time was over before its turn: nothing was done")
+            raise RequestTimedOut("the request timed out before it reached this partition: nothing was done")
         await node.requested_rollovers.roll_over(move.topic_id, move.partition, move.next_leader)
     except KafkaError as error:
         _refuse(move.outcome, error)

@@ -35,5 +35,5 @@ class AnswerSize:
         """Raise InvalidRequest when something was refused before: what comes after it isn't even looked at."""
         if self._structs > MAX_ANSWER_STRUCTS or self._size_bytes > MAX_ANSWER_BYTES:
             raise InvalidRequest(
-                f"one answer has at most {MAX_ANSWER_BYTES >> 20} MB and {MAX_ANSWER_STRUCTS} parts: ask for less"
+                f"a response is limited to {MAX_ANSWER_BYTES >> 20} MB and {MAX_ANSWER_STRUCTS} parts: ask for less"
             )

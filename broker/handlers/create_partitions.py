@@ -99,7 +99,9 @@ def _grown(wanted: CreatePartitionsTopic, image: ClusterImage, limit: int) -> Cr
             f"The topic {topic.name} currently has {present} partition(s); {wanted.count} would not be an increase."
         )
     if is_internal(topic.name):
-        raise InvalidPartitions(f"the number of partitions of {topic.name} can't change: it says where each group is")
+        raise InvalidPartitions(
+            f"the number of partitions of {topic.name} can't change: it determines each group's coordinator"
+        )
     if wanted.assignments is not None and len(wanted.assignments) != added:
         raise InvalidReplicaAssignment(
             f"Attempted to add {added} additional partition(s), but only {len(wanted.assignments)} assignment(s) were "

@@ -81,7 +81,7 @@ def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
     if is_internal(name):
         raise InvalidTopic(f"records of {name} belong to the broker and can't be deleted")
     if partition.config.is_only_compacted:
-        raise PolicyViolation(f"{name} has cleanup.policy compact: only what is outdated goes from it")
+        raise PolicyViolation(f"{name} has cleanup.policy compact: only compaction removes its records")
     if offset == ALL:
         offset = partition.high_watermark
     if not 0 <= offset <= partition.high_watermark:

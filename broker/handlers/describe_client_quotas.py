@@ -43,7 +43,7 @@ async def _check(components: list[ComponentData], context: Context) -> None:
     async for component in context.turns.each(components):
         kind = component.entity_type
         if not kind:
-            raise InvalidRequest("the type of an entity can't be empty")
+            raise InvalidRequest("an entity type can't be empty")
         if kind in seen:
             raise InvalidRequest(f"entity type {kind} can't be in a filter more than once")
         if kind not in ENTITY_TYPES:

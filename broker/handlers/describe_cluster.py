@@ -77,4 +77,4 @@ def _check_endpoint_type(endpoint_type: int) -> None:
     if endpoint_type == CONTROLLERS:
         raise MismatchedEndpointType("this address is for clients of brokers, and the request asks for controllers")
     if endpoint_type != BROKERS:
-        raise UnsupportedEndpointType(f"endpoint type {endpoint_type} isn't known: brokers are {BROKERS}")
+        raise UnsupportedEndpointType(f"unknown endpoint type {endpoint_type}: use {BROKERS} for brokers")

@@ -32,7 +32,7 @@ async def describe_log_dirs(request: DescribeLogDirsRequest, context: Context) -
     try:
         result.total_bytes, result.usable_bytes = await node.store.background.run(lambda: _disk(node))
     except OSError as error:
-        logger.warning("the file system of %s can't be asked for its size: %s", node.store.folder, error)
+        logger.warning("can't get the size of the file system of %s: %s", node.store.folder, error)
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return DescribeLogDirsResponse(results=[result])
     result.topics = await _sizes(await _wanted(request, context), context)

@@ -58,7 +58,7 @@ async def _producers(context: Context, name: str, index: int, limit: int) -> lis
     partition = node.led.find(name, index, NO_EPOCH)
     partition.load()
     if len(partition.producers) > limit:
-        raise InvalidRequest(f"one answer has at most {MAX_DESCRIBED_PRODUCERS} producers: ask for fewer partitions")
+        raise InvalidRequest(f"a response is limited to {MAX_DESCRIBED_PRODUCERS} producers: ask for fewer partitions")
     snapshot = partition.producers.snapshot(node.clock.now_ms())
     return [
         ProducerState(

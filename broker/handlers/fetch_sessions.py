@@ -112,7 +112,7 @@ class FetchSessions:
                 f"fetch session {session_id} expects epoch {session.next_epoch}, not {epoch}"
             )
         if uses_topic_ids != session.uses_topic_ids:
-            raise FetchSessionTopicIdError(f"fetch session {session_id} names topics the other way")
+            raise FetchSessionTopicIdError(f"fetch session {session_id} can't mix topic names and topic ids")
         self._change(session, changed, forgotten)
         if self._partitions > MAX_CACHED_PARTITIONS or has_illegal_name(changed):
             self.close(session_id)  # the client is to begin anew, with a full fetch

@@ -63,4 +63,4 @@ def _check_type(key_type: int, context: Context) -> None:
             raise TransactionalIdAuthorizationFailed(NO_TRANSACTIONS)
         raise UnsupportedVersion(NO_TRANSACTIONS)
     if key_type != GROUP:
-        raise InvalidRequest(f"coordinators of type {key_type} aren't known")
+        raise InvalidRequest(f"unknown coordinator type {key_type}")

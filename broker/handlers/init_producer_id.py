@@ -50,14 +50,15 @@ def init_producer_id(
 
 def _check(request: InitProducerIdRequest, context: Context) -> None:
     if (request.producer_id == NO_ID) != (request.producer_epoch == NO_EPOCH):
-        raise InvalidRequest("a producer id comes with its epoch, and an epoch with its id (KIP-360)")
+        raise InvalidRequest("a producer id and its epoch must be given together (KIP-360)")
     if request.transactional_id is None:
         return
     if not request.transactional_id:
         raise InvalidRequest("a transactional id can't be empty")
     if not 0 < request.transaction_timeout_ms <= MAX_TRANSACTION_TIMEOUT_MS:
         raise InvalidTransactionTimeout(
-            f"a transaction's timeout is 1 to {MAX_TRANSACTION_TIMEOUT_MS} ms, not {request.transaction_timeout_ms}"
+            f"a transaction's timeout must be 1 to {MAX_TRANSACTION_TIMEOUT_MS} ms, not "
+            f"{request.transaction_timeout_ms}"
         )
     # Kafka's answer to a feature that isn't finalized. Clients that have found a coordinator give up on it at once.
     context.connection.report(NO_TRANSACTIONS)

@@ -35,7 +35,7 @@ def join_group(request: JoinGroupRequest, context: Context) -> JoinGroupResponse
 def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | Deferred:
     if len(request.protocols) > MAX_PROTOCOLS:
         return refused_join(
-            request.member_id, InconsistentGroupProtocol(f"a member can do at most {MAX_PROTOCOLS} protocols")
+            request.member_id, InconsistentGroupProtocol(f"a member can offer at most {MAX_PROTOCOLS} protocols")
         )
     coordinator = context.node.groups()
     client_host = f"/{context.connection.peer_host}"

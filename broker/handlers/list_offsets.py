@@ -92,10 +92,10 @@ def _fail(answer: ListOffsetsPartitionResponse, error: KafkaError) -> None:
 
 async def _find(request: ListOffsetsRequest, topic: str, wanted: ListOffsetsPartition, context: Context) -> Found:
     if request.isolation_level not in ISOLATION_LEVELS:
-        raise InvalidRequest(f"isolation level {request.isolation_level} isn't known")
+        raise InvalidRequest(f"unknown isolation level {request.isolation_level}")
     timestamp = wanted.timestamp
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
-        raise UnsupportedVersion(f"timestamp {timestamp} means nothing in version {context.api_version}")
+        raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
     partition = context.node.led.find(topic, wanted.partition_index, wanted.current_leader_epoch)
     # Until transactions exist, what read_committed consumers see ends where all others' view does.
     end = partition.high_watermark if request.replica_id == CONSUMER else partition.log_end_offset

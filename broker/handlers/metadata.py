@@ -204,9 +204,6 @@ def _with_operations(topic: MetadataResponseTopic) -> MetadataResponseTopic:
     )
 
 
-# --- the topics' entries
-
-
 async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[MetadataResponseTopic]:
     """The topics' entries, which answers share and nobody changes: clients ask for the same ones again and again."""
     kept, image = context.node.metadata_entries, context.node.image
@@ -240,9 +237,6 @@ def _entry(topic: TopicImage, placements: Placements) -> MetadataResponseTopic:
     return MetadataResponseTopic(
         name=topic.name, topic_id=topic.id, is_internal=is_internal(topic.name), partitions=partitions
     )
-
-
-# --- making topics
 
 
 async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:

@@ -349,11 +349,11 @@ def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]
 def checked(batch: memoryview | None, partition: Partition, version: int) -> memoryview:
     """Refuse what Kafka refuses before it looks at the batch itself."""
     if batch is None:
-        raise NotOneBatch("no record batch, but null")
+        raise NotOneBatch("the record batch is null")
     if version < FIRST_VERSION_WITH_ZSTD and codec_in(batch) == Codec.ZSTD:
         raise UnsupportedCompressionType("zstd needs Produce 7 or later")
     if partition.config.is_reserved:
-        raise InvalidTopic(f"{partition.topic} belongs to the broker: clients don't produce to it")
+        raise InvalidTopic(f"{partition.topic} belongs to the broker: clients can't produce to it")
     return batch
 
 

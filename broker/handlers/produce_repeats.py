@@ -217,7 +217,7 @@ class _Unsynced:
             self.deferred.resolve(self._answer if error is None else self._refused(error))
 
     def _timed_out(self) -> None:
-        self.deferred.resolve(self._refused(RequestTimedOut("appended, and not known to be safe in time")))
+        self.deferred.resolve(self._refused(RequestTimedOut("the batch was appended, but its sync timed out")))
 
 
 def longest_wait_s(timeout_ms: int) -> float:

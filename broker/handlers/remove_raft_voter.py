@@ -35,11 +35,11 @@ def _refusal(request: RemoveRaftVoterRequest, context: Context) -> RemoveRaftVot
         known = ", ".join(map(str, sorted(voters)))
         return RemoveRaftVoterResponse(
             error_code=ErrorCode.VOTER_NOT_FOUND,
-            error_message=f"there is no such voter: they are {known}, all with the directory id of zeros",
+            error_message=f"there is no such voter: the voters are {known}, all with an all-zero directory id",
         )
     if voters == {request.voter_id}:
         return RemoveRaftVoterResponse(
             error_code=ErrorCode.VOTER_NOT_FOUND,
-            error_message=f"node {request.voter_id} is the only one that votes: without it there is no cluster",
+            error_message=f"node {request.voter_id} is the only voter: without it there is no cluster",
         )
     return None

@@ -92,7 +92,7 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
             if not room:
                 return moves
             moves += _moves_of(topic_id, leaders, excess, room, least_gap)
-    assert not room, "who leads more than its share leads more of some topic"
+    assert not room, "a node above its overall share is above its share of some topic"
     return moves
 
 

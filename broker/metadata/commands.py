@@ -43,8 +43,8 @@ class NewerFeatureLevel(Exception):
 
     def __init__(self, level: int) -> None:
         super().__init__(
-            f"the cluster is at feature level {level}, and this version of WalrusMQ knows levels up to {FEATURE_LEVEL}:"
-            " start a newer one"
+            f"the cluster is at feature level {level}, and this version of WalrusMQ supports levels up to "
+            f"{FEATURE_LEVEL}: start a newer one"
         )
 
 

@@ -221,7 +221,7 @@ class ClusterImage:
                 callback(index, command, result)
             except Exception:
                 # the command has taken effect on all nodes, whatever this one makes of it
-                logger.exception("following command %d (%s) failed on this node", index, type(command).__name__)
+                logger.exception("applying command %d (%s) failed on this node", index, type(command).__name__)
         return result
 
     def snapshot(self) -> bytes:
@@ -330,13 +330,13 @@ class ClusterImage:
 
     def _register_node(self, index: int, command: RegisterNode) -> int:
         if command.node_id < 0:
-            raise InvalidRequest(f"{command.node_id} is no node id")
+            raise InvalidRequest(f"{command.node_id} isn't a valid node id")
         if command.node_id in self.removed_nodes:
             raise NodeRemoved(f"node {command.node_id} was removed from the cluster")
         if command.highest_feature_level < self.feature_level:
             raise FeatureLevelRefused(
-                f"node {command.node_id} knows feature levels up to {command.highest_feature_level}, and the cluster is"
-                f" at {self.feature_level}: start it with a newer version"
+                f"node {command.node_id} supports feature levels up to {command.highest_feature_level}, and the "
+                f"cluster is at {self.feature_level}: start it with a newer version"
             )
         self.nodes[command.node_id] = NodeImage(
             id=command.node_id,
@@ -362,7 +362,7 @@ class ClusterImage:
         if count:
             raise NodeInUse(f"node {node_id} is assigned to {count} partitions: move them away first")
         if len(self.removed_nodes) >= MAX_REMOVED_NODES:
-            raise PolicyViolation(f"{MAX_REMOVED_NODES} nodes have been removed already")
+            raise PolicyViolation(f"{MAX_REMOVED_NODES} nodes have already been removed")
         self.nodes.pop(node_id, None)
         self.node_configs.pop(str(node_id), None)
         self.removed_nodes.add(node_id)
@@ -371,7 +371,7 @@ class ClusterImage:
         if command.name in self.topics_by_name:
             raise TopicAlreadyExists(f"Topic '{command.name}' already exists.")
         if command.topic_id in self.topics:
-            raise TopicAlreadyExists(f"a topic with id {command.topic_id.hex()} exists already")
+            raise TopicAlreadyExists(f"a topic with id {command.topic_id.hex()} already exists")
         topic = TopicImage(
             id=command.topic_id,
             name=command.name,
@@ -388,7 +388,7 @@ class ClusterImage:
         topic = self._topic(command.topic_id)
         if command.first_partition != len(topic.partitions):
             raise InvalidPartitions(
-                f"topic {topic.name} has {len(topic.partitions)} partitions by now, not {command.first_partition}"
+                f"topic {topic.name} has {len(topic.partitions)} partitions now, not {command.first_partition}"
             )
         added = self._new_partitions(command.partitions, self._first_epoch(index))
         topic.partitions += added
@@ -463,14 +463,14 @@ class ClusterImage:
             )
         if command.end_offset < partition.log_start_offset:
             raise InvalidRequest(
-                f"segment {old.id} can't end at offset {command.end_offset}: the log starts at"
-                f" {partition.log_start_offset}, and offsets below aren't given again"
+                f"segment {old.id} can't end at offset {command.end_offset}: the log starts at "
+                f"{partition.log_start_offset}, and earlier offsets can't be reused"
             )
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
         next_members = self._node_set(command.next_members, "the next members")
         if command.next_leader not in next_members:
-            raise InvalidReplicaAssignment(f"the next leader {command.next_leader} is none of {next_members}")
+            raise InvalidReplicaAssignment(f"the next leader {command.next_leader} isn't one of {next_members}")
         before = len(partition.sealed)
         rolled = partition.roll_over(
             command, self._share(command.members), next_members, self._incarnations(next_members)
@@ -483,7 +483,7 @@ class ClusterImage:
 
     def _move_log_start(self, index: int, command: MoveLogStart) -> tuple[SealedSegment, ...]:
         if command.log_start_offset < 0:
-            raise OffsetOutOfRange(f"{command.log_start_offset} is no offset")
+            raise OffsetOutOfRange(f"{command.log_start_offset} isn't a valid offset")
         dropped = self.partition(command.topic_id, command.partition).move_log_start(command.log_start_offset)
         self.sealed_segment_count -= len(dropped)
         return dropped
@@ -496,7 +496,9 @@ class ClusterImage:
                 f"segment {command.segment_id} is gone, or has generation {command.generation} or a later one"
             )
         if command.size_bytes and partition.open.leader not in partition.sealed[place].members:
-            raise StaleCompaction(f"segment {command.segment_id} isn't on the leader any more, which alone compacts it")
+            raise StaleCompaction(
+                f"segment {command.segment_id} is no longer on the leader, and only the leader compacts it"
+            )
         if command.size_bytes < 0:
             raise InvalidRequest(f"segment {command.segment_id} can't have {command.size_bytes} bytes")
         compacted = partition.compact(place, command)
@@ -538,7 +540,7 @@ class ClusterImage:
         self._check_incarnation(command.node_id, command.incarnation)
         first = self.next_producer_id
         if command.count < 1 or command.count > MAX_PRODUCER_ID - first:
-            raise InvalidRequest(f"{command.count} producer ids can't be had from {first} on")
+            raise InvalidRequest(f"can't allocate {command.count} producer ids starting at {first}")
         self.next_producer_id = first + command.count
         return first
 
@@ -546,8 +548,8 @@ class ClusterImage:
         known = min((node.highest_feature_level for node in self.nodes.values()), default=self.feature_level)
         if not self.feature_level <= command.level <= known:
             raise FeatureLevelRefused(
-                f"the feature level is {self.feature_level}, and the nodes know levels up to {known}: it can't be"
-                f" {command.level}"
+                f"the feature level is {self.feature_level}, and the nodes support levels up to {known}: it can't be "
+                f"{command.level}"
             )
         self.feature_level = command.level
 

@@ -15,14 +15,14 @@ def check_image(image: ClusterImage) -> None:
     """Raise AssertionError, saying what and where, for the first contradiction found."""
     by_name = {topic.name: topic for topic in image.topics.values()}
     assert image.topics_by_name == by_name, "topics by name and by id differ"
-    assert all(topic_id == topic.id for topic_id, topic in image.topics.items()), "a topic has another id than its key"
+    assert all(topic_id == topic.id for topic_id, topic in image.topics.items()), "a topic's id differs from its key"
     assert all(topic.partitions for topic in image.topics.values()), "a topic has no partitions"
-    assert all(node_id == node.id for node_id, node in image.nodes.items()), "a node has another id than its key"
+    assert all(node_id == node.id for node_id, node in image.nodes.items()), "a node's id differs from its key"
     assert all(0 < node.incarnation <= image.applied_index for node in image.nodes.values()), (
-        "an incarnation is to come"
+        "an incarnation is in the future"
     )
-    assert not image.removed_nodes & image.nodes.keys(), "a node is registered that was removed"
-    assert not image.deleted_topics.keys() & image.topics.keys(), "a topic is there that was deleted"
+    assert not image.removed_nodes & image.nodes.keys(), "a removed node is still registered"
+    assert not image.deleted_topics.keys() & image.topics.keys(), "a deleted topic still exists"
     assert 0 <= image.next_producer_id < 2**63, f"next producer id {image.next_producer_id}"
     assert all(image.node_configs.values()), "a node's configs are kept though empty"
     for topic, index, partition in image.partitions():
@@ -36,7 +36,9 @@ def check_partition(partition: PartitionImage, image: ClusterImage, name: str) -
     assert chain[0].id >= 1, f"{name}: segment ids begin at {chain[0].id}"
     assert chain[0].id > 1 or chain[0].first_offset == 0, f"{name}: segment 1 doesn't begin at 0"
     if partition.sealed:
-        assert partition.sealed[0].end_offset >= partition.log_start_offset, f"{name}: the log starts behind a segment"
+        assert partition.sealed[0].end_offset >= partition.log_start_offset, (
+            f"{name}: the log starts after the end of a segment"
+        )
     for segment in partition.sealed:
         assert segment.first_offset <= segment.end_offset, f"{name}: segment {segment.id} has a negative count"
         assert segment.members, f"{name}: nobody holds segment {segment.id}"
@@ -53,7 +55,7 @@ def check_partition(partition: PartitionImage, image: ClusterImage, name: str) -
         kept = after.leader_epoch == before.leader_epoch
         assert not kept or after.leader == before.leader, f"{where} has another leader in the same epoch"
     opened = partition.open
-    assert opened.leader in opened.members, f"{name}: the leader {opened.leader} is none of {opened.members}"
+    assert opened.leader in opened.members, f"{name}: the leader {opened.leader} isn't one of {opened.members}"
     assert {*opened.members, *partition.assigned} <= image.nodes.keys(), f"{name}: has nodes that aren't registered"
     assert len(partition.member_incarnations) == len(opened.members), f"{name}: members and incarnations differ"
 

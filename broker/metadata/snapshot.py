@@ -153,7 +153,7 @@ def encode_image(image: ClusterImage) -> Steps[bytes]:
 def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
     """Read an image. Raises UnreadableSnapshot."""
     if len(snapshot) < _PREFIX.size:
-        raise UnreadableSnapshot(f"a snapshot of {len(snapshot)} bytes is none")
+        raise UnreadableSnapshot(f"a snapshot of {len(snapshot)} bytes is too short")
     (version,) = _PREFIX.unpack_from(snapshot)
     if not 0 <= version <= SNAPSHOT_VERSION:
         raise UnreadableSnapshot(

@@ -19,7 +19,7 @@ def problems(image: ClusterImage, activity: ClusterActivity, controller: int) ->
     """What keeps clients from something, the worst first; none: the cluster is well."""
     found = []
     if controller == NOBODY:
-        found.append("There is no controller. Start the nodes that are down: a majority is needed to go on.")
+        found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
     for node in image.nodes.values():
         if not node.is_live:
             found.append(f"Node {node.id} is down. Start it again: {_what_waits_for(image, node.id)}.")
@@ -44,5 +44,5 @@ def _what_waits_for(image: ClusterImage, node_id: int) -> str:
     count = sum(not is_internal(topic.name) for topic in led)
     stuck = [f"{count} partition{'s' if count > 1 else ''} can't be written"] if count else []
     if len(led) > count:
-        stuck.append("some consumer groups can't go on")
-    return " and ".join(stuck or ["what it holds can't be read"]) + " until then"
+        stuck.append("some consumer groups are unavailable")
+    return " and ".join(stuck or ["its records can't be read"]) + " until then"

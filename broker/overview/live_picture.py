@@ -127,7 +127,7 @@ class LivePicture:
                 try:
                     await self._draw()
                 except Exception:
-                    logger.exception("the page can't show what has changed")
+                    logger.exception("couldn't update the overview page")
                 is_next, self._is_next = self._is_next, asyncio.Event()
                 is_next.set()
             await asyncio.sleep(max(0.0, began_s + TICK_S - loop.time()))

@@ -74,7 +74,7 @@ class OverviewPages:
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""
         if self._waiting[request.path] >= MAX_WAITING:
-            return _refused(503, f"{MAX_WAITING} clients are waiting for this page already. Try again later.")
+            return _refused(503, f"{MAX_WAITING} clients are already waiting for this page. Try again later.")
         self._waiting[request.path] += 1
         try:
             return await self._answer(request)
@@ -100,7 +100,7 @@ class OverviewPages:
 
     def _live(self) -> HttpResponse:
         if self._picture.viewers >= MAX_VIEWERS:
-            return _refused(503, f"{MAX_VIEWERS} pages are open already. Close one, or open the page of another node.")
+            return _refused(503, f"{MAX_VIEWERS} pages are already open. Close one, or open the page of another node.")
         return HttpResponse(200, b"", "text/event-stream", SECURITY_HEADERS, self._picture.events())
 
     async def _kafka_metrics(self) -> HttpResponse:
@@ -120,7 +120,7 @@ class OverviewPages:
         try:
             records = await self._last_records.read(client_address(self._image, self._node.me.node_id), topic)
         except (ClientError, KafkaError, TimeoutError) as error:
-            return _refused(503, str(error) or "The records didn't come in time.")
+            return _refused(503, str(error) or "Reading the records timed out.")
         return HttpResponse(200, json.dumps(records).encode(), "application/json", SECURITY_HEADERS)
 
 

@@ -88,7 +88,7 @@ class Cleaner:
                 async with self._is_at_work:
                     await self._look()
             except Exception:
-                logger.exception("a round of the cleaner failed; the next one comes as usual")
+                logger.exception("a compaction round failed; retrying at the next interval")
 
     async def _look(self) -> None:
         self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
@@ -116,7 +116,7 @@ class Cleaner:
         elif partition not in self._waiting:
             self._waiting.add(partition)
             logger.warning(
-                "%s can't be compacted before node %s is back, which holds segments of it",
+                "%s can't be compacted until node %s is back, because that node holds some of its segments",
                 partition,
                 ", ".join(map(str, sorted(down))),
             )
@@ -149,7 +149,7 @@ class Cleaner:
                 self._metrics.compaction_failures += 1
                 self._failed_until_s[partition] = self._clock.monotonic() + FAILED_AGAIN_S
                 logger.error(
-                    "%s can't be compacted, the next try is in %d s: %s",
+                    "%s can't be compacted, retrying in %d s: %s",
                     partition,
                     FAILED_AGAIN_S,
                     error,

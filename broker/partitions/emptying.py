@@ -61,7 +61,7 @@ class Emptying:
         """Begin, or go on, and say what is left."""
         self._until_s = asyncio.get_running_loop().time() + ASKED_FOR_S
         if self._task is None or self._task.done():
-            logger.info("this node is to leave the cluster: it hands on what it leads and holds")
+            logger.info("this node is leaving the cluster: handing over its partitions and segments")
             self._task = asyncio.get_running_loop().create_task(self._run(), name="emptying this node")
         left = EmptyNodeResponse(problem=self._problem)
         async for _, _, partition in self._turns.each(list(self._image.partitions())):
@@ -78,7 +78,7 @@ class Emptying:
                 await self._hand_on_led()
                 await self._hand_on_sealed()
             except Exception:
-                logger.exception("handing on what this node holds failed; it is tried again")
+                logger.exception("couldn't hand over this node's data; retrying")
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def _hand_on_led(self) -> None:
@@ -103,7 +103,7 @@ class Emptying:
 
     async def _hand_on(self, held: HeldSegment, takers: list[int]) -> None:
         name = f"segment {held.facts.id} of {held.topic}-{held.index}"
-        self._problem = None if takers else f"no other node is live that could take {name}"
+        self._problem = None if takers else f"no other live node can take {name}"
         for taker in takers:
             try:
                 await self._copies.move(held, self._me.node_id, taker)

@@ -40,7 +40,7 @@ async def record_found_segments(
             try:
                 await _record(me, topic, index, partition, proposer, store)
             except OSError as error:
-                logger.error("%s-%d can't be read: the node goes on without it: %s", topic.name, index, error)
+                logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
             except KafkaError as error:
                 logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
 
@@ -61,7 +61,7 @@ async def _record(
             await asyncio.sleep(RETRY_S)
     if count:
         logger.warning(
-            "the metadata was older than the files of %s-%d: segments recorded as they are: %d, up to offset %d",
+            "the metadata was older than the files of %s-%d: recorded %d segment(s) found on disk, up to offset %d",
             topic.name, index, count, partition.open.first_offset,
         )  # fmt: skip
 

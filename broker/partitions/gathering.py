@@ -70,7 +70,7 @@ class Gathering:
                 try:
                     await self._look()
                 except Exception:
-                    logger.exception("a look for segments that other nodes need failed; the next one comes as usual")
+                    logger.exception("couldn't check which segments other nodes need; retrying at the next interval")
 
     async def _look(self) -> None:
         async for topic in self._turns.each(list(self._image.topics.values())):
@@ -89,9 +89,7 @@ class Gathering:
             try:
                 await self._copies().move(HeldSegment(topic.name, topic.id, index, facts), me, leader)
             except (KafkaError, TransportError, OSError) as error:
-                problem = (
-                    f"node {leader} needs segment {facts.id} of {topic.name}-{index} and can't have it yet: {error}"
-                )
+                problem = f"can't send segment {facts.id} of {topic.name}-{index} to node {leader} yet: {error}"
                 if problem != self._problem:
                     logger.warning("%s", problem)
                 self._problem = problem

@@ -36,7 +36,7 @@ class Leases:
         self._was_valid = is_valid
         self._metrics.count_leases("granted" if is_valid else "expired", self._led)
         if is_valid:
-            logger.info("a controller answers again: this node's partitions accept records")
+            logger.info("the controller is reachable again: this node's partitions accept records")
         else:
             logger.warning("no controller has answered for lease.ms: this node's partitions refuse records")
 

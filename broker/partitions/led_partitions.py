@@ -128,7 +128,7 @@ class LedPartitions:
             raise self.why_not_led(topic, index)
         if current_leader_epoch < NO_EPOCH:
             # for Fetch every negative epoch is none, in Kafka too: that's what the partition itself goes by
-            raise FencedLeaderEpoch(f"{current_leader_epoch} is no leader epoch")
+            raise FencedLeaderEpoch(f"{current_leader_epoch} isn't a valid leader epoch")
         partition.check_leader_epoch(current_leader_epoch)
         return partition
 
@@ -140,7 +140,9 @@ class LedPartitions:
                 return UnknownTopicId(f"there is no topic with id {topic.hex()}")
             return UnknownTopicOrPartition(f"there is no topic {topic}")
         if not 0 <= index < len(known.partitions):
-            return UnknownTopicOrPartition(f"topic {known.name} has {len(known.partitions)} partitions, and no {index}")
+            return UnknownTopicOrPartition(
+                f"topic {known.name} has {len(known.partitions)} partitions, and no partition {index}"
+            )
         return NotLeaderOrFollower(f"node {self._me.node_id} doesn't lead {known.name}/{index}")
 
     def open_all(self) -> None:

@@ -68,7 +68,7 @@ class Monitor:
                     last_retention_s = self._clock.monotonic()
                     await self.check_retention()
             except Exception:
-                logger.exception("a round of the monitor failed; the next one is in %d ms", settings.monitor_check_ms)
+                logger.exception("a segment check failed; retrying in %d ms", settings.monitor_check_ms)
 
     async def _check_rollovers(self) -> None:
         now_ms = self._clock.now_ms()

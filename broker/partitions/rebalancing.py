@@ -57,7 +57,7 @@ class Rebalancing:
             try:
                 await self._look()
             except Exception:
-                logger.exception("a look at who leads what failed; the next one comes as usual")
+                logger.exception("the leader balance check failed; retrying at the next interval")
 
     async def _look(self) -> None:
         if self._balance is None:
@@ -66,9 +66,7 @@ class Rebalancing:
             self._balance = Balance()
         moves = await self._turns.run(self._balance.look(self._image, self._settings))
         if moves:
-            logger.info(
-                "nodes have come or gone: %d partition(s) get other leaders, so that all lead as many", len(moves)
-            )
+            logger.info("nodes have joined or left: moving %d partition(s) to balance the leaders", len(moves))
             await self._move(self._balance, moves)
 
     async def _move(self, balance: Balance, moves: Sequence[Move]) -> None:
@@ -81,7 +79,7 @@ class Rebalancing:
                 balance.refused(next_leader)
                 return
             except (NotLeaderOrFollower, RequestTimedOut) as error:  # a node may be gone: the next look goes by that
-                logger.info("partitions stop moving for now: %s", error)
+                logger.info("rebalancing is paused: %s", error)
                 return
             except KafkaError as error:
                 logger.info("a partition stays where it is: %s", error)

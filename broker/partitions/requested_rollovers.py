@@ -101,7 +101,7 @@ class RequestedRollovers:
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), wanted)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)
         if not rollover.done():
-            raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it goes on")
+            raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")
         leader = self._image.partition(topic_id, index).open.leader
         if drains and leader == self._me.node_id:
             raise ReplicaNotAvailable(f"no other node took {partition}: the log of node {leader} says why")

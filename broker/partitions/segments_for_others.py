@@ -76,7 +76,7 @@ class SegmentsForOthers:
         try:
             known = self._image.partition(request.topic_id, request.partition).open
             if request.segment_id <= known.id:
-                raise InvalidRequest(f"segment {request.segment_id} is open already, or sealed")
+                raise InvalidRequest(f"segment {request.segment_id} is already open or sealed")
             self._check_room(0)
             await self._store.take_offer(
                 self._image.topics[request.topic_id].name, request.topic_id, request.partition, request.segment_id,
@@ -161,7 +161,7 @@ class SegmentsForOthers:
         sealed = self._image.partition(request.topic_id, request.partition).sealed
         place = place_of(sealed, request.segment_id)
         if place is None or sealed[place].generation != request.generation or self._store.holds(sealed[place]):
-            raise InvalidRequest(f"segment {request.segment_id} is gone, was compacted, or is here already")
+            raise InvalidRequest(f"segment {request.segment_id} is gone, was compacted, or is already here")
         topic = self._image.topics[request.topic_id]
         held = HeldSegment(topic.name, topic.id, request.partition, sealed[place])
         try:
@@ -171,7 +171,7 @@ class SegmentsForOthers:
             if request.file not in COPIED:
                 raise InvalidRequest(f"a segment has no file {request.file}")
             if crc32c(request.data) != request.checksum:
-                raise CorruptMessage("a part of a segment has changed on its way")
+                raise CorruptMessage("part of a segment was corrupted in transit")
             self._check_room(len(request.data))
             await self._store.write_copied(held, request.file, request.position, request.data)
         except OSError as error:

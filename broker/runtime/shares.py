@@ -34,7 +34,7 @@ class Shares:
     def give_back(self, owner: str, amount: int) -> None:
         """The owner holds so much less from now on."""
         left = self._held.get(owner, 0) - amount
-        assert left >= 0, "more was given back than taken"
+        assert left >= 0, "more was released than reserved"
         self.used -= amount
         if left:
             self._held[owner] = left

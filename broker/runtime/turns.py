@@ -84,7 +84,7 @@ class Turns:
             try:
                 short.popleft()()
             except Exception:
-                logger.exception("a short piece of work failed")
+                logger.exception("a scheduled callback failed")
             if short and perf_counter() >= ends_s:
                 asyncio.get_running_loop().call_soon(self._do_short)
                 return

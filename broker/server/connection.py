@@ -257,7 +257,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._frame_have < self._frame_need:
             if self._frame_have == len(frame):
                 if self._frame_need > MAX_OTHER_REQUEST_BYTES and not _is_produce(frame, PREFIX_BYTES):
-                    self.refuse(f"{self._frame_need} bytes are too many for any request but Produce")
+                    self.refuse(f"{self._frame_need} bytes is too large for any request but Produce")
                     return
                 self._enlarge_frame(enlarged(len(frame), self._frame_need))
             return

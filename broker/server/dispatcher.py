@@ -193,8 +193,8 @@ class Dispatcher:
                 self._answer_unknown_version(connection, correlation_id)
             else:
                 connection.refuse(
-                    f"{api.name} v{version} isn't served here, v{api.min_version} to v{api.max_version} are: "
-                    "update the client, and remove its setting for the broker's version if it has one"
+                    f"{api.name} v{version} isn't served here, only v{api.min_version} to v{api.max_version}: update "
+                    "the client, and remove its setting for the broker's version if it has one"
                 )
             return None
         key = api_key << 16 | version
@@ -203,7 +203,7 @@ class Dispatcher:
             try:
                 route = self._routes[key] = self._new_route(self._modules[api_key], api_key, version)
             except OSError as error:  # a handler is loaded when it is first asked for
-                connection.refuse(f"what serves {api.name} can't be loaded now: {error.strerror}")
+                connection.refuse(f"the handler for {api.name} can't be loaded now: {error.strerror}")
         return route
 
     def _answer_unknown_version(self, connection: Connection, correlation_id: int) -> None:

@@ -174,7 +174,7 @@ class HttpConnection(asyncio.Protocol):
             return
         self._set_deadline(HEAD_TIMEOUT_S)
         if not self._server.take(self):
-            self._refuse(BadHttpRequest(503, f"more than {MAX_CONNECTIONS} connections ask at once"))
+            self._refuse(BadHttpRequest(503, f"more than {MAX_CONNECTIONS} connections are sending requests at once"))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
@@ -240,7 +240,7 @@ class HttpConnection(asyncio.Protocol):
         end = received.find(b"\r\n\r\n", 0, MAX_HEAD_BYTES)
         if end < 0:
             if len(received) >= MAX_HEAD_BYTES:
-                raise BadHttpRequest(431, f"a request's head may have {MAX_HEAD_BYTES} bytes")
+                raise BadHttpRequest(431, f"request headers are limited to {MAX_HEAD_BYTES} bytes")
             return None
         head = bytes(received[:end])
         del received[: end + 4]
@@ -393,7 +393,7 @@ class HttpServer:
             return False
         self._giving_way.add(other)
         other.abort()
-        why = "this was silent the longest" if other is silent else "this has had the most answers"
+        why = "this one was idle the longest" if other is silent else "this one has had the most responses"
         self.refused(other.peer, f"more than {MAX_CONNECTIONS} connections are open, {why}")
         return True
 

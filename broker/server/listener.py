@@ -168,7 +168,7 @@ class Listener:
         elif count > limits.connections:
             self._make_room(connection, "max.connections", f"max.connections is {limits.connections}")
         elif limits.connections_for_files is not None and count > limits.connections_for_files:
-            told = f"the files that this process may open (ulimit -n) suffice for {limits.connections_for_files}"
+            told = f"the open file limit (ulimit -n) allows only {limits.connections_for_files}"
             self._make_room(connection, "open files", told)
 
     def closed(self, connection: Connection) -> None:
@@ -290,7 +290,7 @@ class Listener:
             if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_PATIENCE_S:
                 return
             if connection.is_mid_frame:
-                told = f"max.buffered.bytes ({self.limits.buffered_bytes}) is used up and its request didn't get on"
+                told = f"max.buffered.bytes ({self.limits.buffered_bytes}) is used up and its request has stalled"
                 connection.cut_off(told)
 
     def _drop_unread(self) -> None:
@@ -301,12 +301,12 @@ class Listener:
             if excess <= 0:
                 return
             excess -= connection.outgoing.unsent_bytes
-            connection.cut_off(f"unread answers take more than max.buffered.bytes ({self.limits.buffered_bytes})")
+            connection.cut_off(f"unread responses take more than max.buffered.bytes ({self.limits.buffered_bytes})")
 
     def _close_idle(self, connection: Connection) -> None:
         if connection.outgoing.is_sending:
-            connection.cut_off("it doesn't read its answers")
+            connection.cut_off("it doesn't read its responses")
         elif connection.is_mid_frame:
-            connection.cut_off(f"a request was begun and not finished in {self.limits.idle_ms} ms")
+            connection.cut_off(f"a request was still incomplete after {self.limits.idle_ms} ms")
         else:
             connection.abort()

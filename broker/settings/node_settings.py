@@ -80,7 +80,7 @@ class Settings:
         None,
         "The cluster's id. Unset: the id stored in the data folder, or a random one in a new folder.",
     )
-    broker_rack: str | None = kafkas(Text(), None, "The rack or zone of this node. Clients are told.")
+    broker_rack: str | None = kafkas(Text(), None, "The rack or zone of this node, as reported to clients.")
 
     # Addresses (Address and HiddenText are immutable, which the linter can't know)
     listen: Address = ours(  # noqa: RUF009
@@ -89,16 +89,16 @@ class Settings:
     advertised_listener: Address | None = ours(  # noqa: RUF009
         AddressText(least_port=1),
         None,
-        "The address that clients are told, for example when ports are mapped. Unset: each client is told the address "
-        "by which it reached this node. Other nodes tell clients the address in listen, or for 0.0.0.0 this machine's "
-        "address. A loopback address, such as localhost:9092, is told only to clients on this machine, or on the "
-        "machine that runs this container. It is as if unset for others.",
+        "The address advertised to clients, for example when ports are mapped. Unset: each client gets the address "
+        "that it used to reach this node. Other nodes advertise the address in listen, or this machine's address if "
+        "that is 0.0.0.0. A loopback address, such as localhost:9092, applies only to clients on this machine or on "
+        "this container's host. Other clients are treated as if it were unset.",
     )
     internal_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9093),
-        "The address for other nodes. They are told this address, or for 0.0.0.0 this machine's address. Unset: the "
-        "port after that of listen.",
+        "The address for other nodes. If it is 0.0.0.0, they connect to this machine's address. Unset: the listen "
+        "port plus 1.",
     )
     join: tuple[Address, ...] | None = ours(
         AddressesText(least_port=1),
@@ -109,20 +109,19 @@ class Settings:
     cluster_secret: HiddenText | None = ours(  # noqa: RUF009
         SecretText(LEAST_SECRET_CHARACTERS),
         None,
-        "The secret that nodes prove to each other, the same on all nodes. Needed only if internal.listen can be "
-        "reached from other machines. Set it in the environment or in a file: other users of the machine can see "
-        "flags.",
+        "The shared secret that nodes use to authenticate each other. Needed only if internal.listen can be reached "
+        "from other machines. Set it in the environment or in a file: other users of the machine can see flags.",
     )
     http_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9094),
-        "The address of the overview page, /metrics, /healthz and /readyz. Unset: the second port after listen's.",
+        "The address of the overview page, /metrics, /healthz and /readyz. Unset: the listen port plus 2.",
     )
     metrics_partitions: int = ours(
         Integer(0, MAX_INT32),
         10_000,
-        "How many partitions /metrics/kafka has series for, and how many partitions of consumer groups. Sums are there "
-        "for all.",
+        "The maximum number of topic partitions, and of consumer group partitions, with their own series in "
+        "/metrics/kafka. Totals always include every partition.",
         is_changeable=True,
     )
 
@@ -143,17 +142,15 @@ class Settings:
     node_draining: bool = ours(
         Boolean(),
         False,
-        "Whether this node gets no new partitions and segments to lead. `walrusmq node drain` sets this until the node "
+        "Stop giving this node new partitions and segments to lead. `walrusmq node drain` sets this until the node "
         "restarts.",
         is_changeable=True,
     )
 
     # Topics
     auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
-    num_partitions: int = kafkas(Integer(1), 1, "The number of partitions of a topic that is created without one.")
-    default_replication_factor: int = kafkas(
-        Integer(1, 32767), 1, "The replication factor of a topic that is created without one."
-    )
+    num_partitions: int = kafkas(Integer(1), 1, "The default number of partitions for new topics.")
+    default_replication_factor: int = kafkas(Integer(1, 32767), 1, "The default replication factor for new topics.")
     message_max_bytes: int = kafkas(
         Integer(0),
         1048588,
@@ -202,7 +199,7 @@ class Settings:
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),
         True,
-        "Whether idle partitions get other leaders after nodes have come or gone, so that each leads as many.",
+        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number.",
     )
     log_segment_bytes: int = kafkas(
         Integer(1 << 20), 1 << 30, "The size at which a segment is sealed. Topics: segment.bytes.", is_changeable=True
@@ -216,17 +213,17 @@ class Settings:
     log_segment_delete_delay_ms: int = kafkas(
         Integer(0, MAX_INT64),
         60_000,
-        "How long the files of a segment stay after it was compacted or removed. Raise it if copying the data folder "
+        "How long a segment's files are kept after it is compacted or removed. Raise it if copying the data folder "
         "of a running node takes longer. Topics: file.delete.delay.ms.",
         is_changeable=True,
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),
         50 << 20,
-        "How fast a node copies sealed segments to others, as before it leaves the cluster.",
+        "How fast a node copies sealed segments to others, for example before it leaves the cluster.",
         is_changeable=True,
     )
-    monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked for their limits.")
+    monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")
     log_retention_ms: int = kafkas(
         Integer(-1, MAX_INT64, but_not=0),
         604_800_000,
@@ -314,7 +311,7 @@ class Settings:
     group_max_size: int = kafkas(
         Integer(1),
         2000,
-        "The most members that a group may have. With many more, each rebalance holds up other clients.",
+        "The maximum number of members in a group. In much larger groups, each rebalance delays other clients.",
     )
     offset_metadata_max_bytes: int = kafkas(
         Integer(0), 4096, "The longest text that a client may store with an offset."
@@ -344,10 +341,12 @@ class Settings:
         104_857_600,
         "The largest request. A larger one closes its connection. Only Produce requests may have more than 8 MB.",
     )
-    fetch_max_bytes: int = kafkas(Integer(1024), 57_671_680, "The most record bytes in one Fetch response.")
-    max_connections: int = kafkas(Integer(0), 10_000, "The most client connections at one time.", is_changeable=True)
+    fetch_max_bytes: int = kafkas(
+        Integer(1024), 57_671_680, "The maximum number of record bytes in one Fetch response."
+    )
+    max_connections: int = kafkas(Integer(0), 10_000, "The maximum number of client connections.", is_changeable=True)
     max_connections_per_ip: int = kafkas(
-        Integer(0), MAX_INT32, "The most client connections at one time from one address.", is_changeable=True
+        Integer(0), MAX_INT32, "The maximum number of client connections from one address.", is_changeable=True
     )
     connections_max_idle_ms: int = kafkas(
         Integer(1, MAX_INT64), 600_000, "The idle time after which a client's connection is closed."
@@ -355,19 +354,20 @@ class Settings:
     max_unanswered_requests: int = ours(
         Integer(1),
         256,
-        "The most requests in progress on one connection. The node reads no more from it until some are answered.",
+        "The maximum number of requests in progress on one connection. The node stops reading from it until some are "
+        "answered.",
     )
     max_unanswered_bytes: int = ours(
         Integer(1),
         16_777_216,
-        "The most bytes in progress or unsent on one connection. The node reads no more from "
-        "it until some are answered.",
+        "The maximum number of bytes in progress or unsent on one connection. The node stops reading from it until "
+        "some requests are answered.",
     )
     max_buffered_bytes: int = ours(
         Integer(1, MAX_INT64),
         268_435_456,
-        "The most bytes held in memory for all connections. Above this the node stops reading, and disconnects "
-        "clients that don't read their responses.",
+        "The maximum number of bytes held in memory for all connections. Above this the node stops reading, and "
+        "disconnects clients that don't read their responses.",
     )
     max_groups_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),

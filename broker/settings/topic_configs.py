@@ -47,8 +47,8 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = {
             "cleanup.policy",
             WordList("compact", "delete"),
             "log.cleanup.policy",
-            "What happens to old segments. delete: they are removed as retention.ms and retention.bytes say. compact: "
-            "only the last value of each key stays.",
+            "What happens to old segments. delete: they are removed according to retention.ms and retention.bytes. "
+            "compact: only the last value of each key stays.",
         ),
         TopicConfig(
             "compression.type",
@@ -138,7 +138,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = {
             "retention.ms",
             Integer(-1, MAX_INT64),
             "log.retention.ms",
-            "How many milliseconds a sealed segment is kept after its newest record. -1: for ever.",
+            "How many milliseconds a sealed segment is kept after its newest record. -1: forever.",
         ),
         TopicConfig(
             "segment.bytes",

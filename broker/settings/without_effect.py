@@ -212,14 +212,14 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
         "alter.config.policy.class.name client.quota.callback.class create.topic.policy.class.name",
     ),
     (
-        "nodes find their cluster by the setting join",
+        "nodes find their cluster through the join setting",
         AnyText(ConfigType.LIST),
         "controller.quorum.bootstrap.servers= controller.quorum.voters=",
     ),
     ("all data is in data.dir", AnyText(ConfigType.STRING), "metadata.log.dir"),
     ("topics can always be deleted", Boolean(), "delete.topic.enable=true"),
     ("compacted topics are always compacted", Boolean(), "log.cleaner.enable=true"),
-    ("partitions have no copies yet", Short(1), "offsets.topic.replication.factor=1"),
+    ("partitions aren't replicated yet", Short(1), "offsets.topic.replication.factor=1"),
     ("there is no tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )
 

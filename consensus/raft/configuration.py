@@ -42,9 +42,6 @@ class SavedConfiguration:
     members: list[SavedMember] = field(Array(SavedMember), "0+")
 
 
-# --- changes
-
-
 @dataclass(frozen=True, slots=True)
 class AddLearner:
     """A node that gets the log and doesn't vote."""
@@ -119,7 +116,7 @@ class Configuration:
         match change:
             case AddLearner(node_id, host, port):
                 if known is not None:
-                    raise ChangeRefused(f"node {node_id} is a member already")
+                    raise ChangeRefused(f"node {node_id} is already a member")
                 if len(self.members) >= MAX_MEMBERS:
                     raise ChangeRefused(f"a group has at most {MAX_MEMBERS} members")
                 return _of([*self.members, Member(node_id, host, port, is_voter=False)])
@@ -149,7 +146,7 @@ class Configuration:
             if known is None:
                 raise ChangeRefused(f"node {node_id} isn't a member")
             if known.is_voter:
-                raise ChangeRefused(f"node {node_id} votes already")
+                raise ChangeRefused(f"node {node_id} is already a voter")
         if len(node_ids) > 1 and len(self.voters) > 1:
             raise ChangeRefused("only one learner at a time can become a voter if there are several voters")
         return _of(replace(each, is_voter=each.is_voter or each.node_id in node_ids) for each in self.members)

@@ -40,14 +40,12 @@ class Leadership:
         if first_index > node.log.last_index:
             self._add(b"", KIND_NOOP)
 
-    # --- what is asked of it
-
     def propose(self, payload: bytes, kind: int) -> tuple[int, int]:
         """Add an entry. Raises TooMuchUncommitted, and NotLeader during a handover."""
         if self._target != NOBODY:
             raise NotLeader(self._target)
         if self._uncommitted_bytes + len(payload) > self._node.config.uncommitted_bytes and self._uncommitted_bytes:
-            raise TooMuchUncommitted(f"{self._uncommitted_bytes} bytes wait to be committed")
+            raise TooMuchUncommitted(f"{self._uncommitted_bytes} bytes are waiting to be committed")
         return self._add(payload, kind)
 
     def checked_change(self, change: Change) -> Configuration:
@@ -56,7 +54,7 @@ class Leadership:
         if node.commit < self.first_index:
             raise ChangeRefused("the leader hasn't committed an entry of its own term yet")
         if node.configuration_index > node.commit:
-            raise ChangeRefused("another change of the members is in progress")
+            raise ChangeRefused("another membership change is in progress")
         changed = node.configuration.changed(change)
         if isinstance(change, AddLearner) and not change.host:
             raise ChangeRefused(f"node {change.node_id} has no address")
@@ -74,7 +72,7 @@ class Leadership:
     def read(self, read_id: int) -> None:
         """Answer the read after the next round is confirmed. Raises TooMuchUncommitted."""
         if not self.rounds.add_read(read_id, max(self._node.commit, self.first_index)):
-            raise TooMuchUncommitted("too many reads wait for a round")
+            raise TooMuchUncommitted("too many reads are waiting for a heartbeat round")
 
     def transfer(self, target: int, now_s: float) -> None:
         """Hand over to another voter. Raises ChangeRefused."""
@@ -102,8 +100,6 @@ class Leadership:
         """When a member was last heard. -inf for a node that isn't a member."""
         progress = self._progress.get(node_id)
         return progress.heard_s if progress is not None else float("-inf")
-
-    # --- time and answers
 
     def tick(self, now_s: float) -> None:
         """Send heartbeats, step down if a majority is silent, and give up a handover that takes too long."""
@@ -180,8 +176,6 @@ class Leadership:
         if node.configuration_index <= index and node.node_id not in voters:
             self._tell_commit()
             node.follow(node.term, NOBODY, now_s)
-
-    # --- sending
 
     def send(self, now_s: float) -> None:
         """Send the entries that other members lack, as far as allowed now."""
@@ -261,8 +255,6 @@ class Leadership:
         for to, progress in self._progress.items():
             self._send_beat(to, progress)
         self._confirm_rounds()
-
-    # --- inside
 
     def _add(self, payload: bytes, kind: int) -> tuple[int, int]:
         node = self._node

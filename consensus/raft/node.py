@@ -82,8 +82,6 @@ class RaftNode:
         self._await_election(now_s)
         self._begin_alone(now_s)
 
-    # --- what is asked of it
-
     @property
     def configuration(self) -> Configuration:
         """The current members. A change takes effect with its entry, committed or not (thesis §4.1)."""
@@ -187,8 +185,6 @@ class RaftNode:
         if self._configurations[0][0] < snapshot.last_index:
             self._configurations[0] = snapshot.last_index, self._configurations[0][1]
 
-    # --- time and messages
-
     def tick(self, now_s: float) -> None:
         """Report the time. Call this a few times in each heartbeat interval."""
         if self._leadership is not None:
@@ -233,8 +229,6 @@ class RaftNode:
             case SnapshotResponse():
                 if self._leadership is not None:
                     self._leadership.piece_answered(message, now_s)
-
-    # --- what has to be done
 
     def ready(self, now_s: float) -> Ready | None:
         """What has to be done since the last call. None if there is nothing.
@@ -288,8 +282,6 @@ class RaftNode:
         self._applied_index = last
         return committed
 
-    # --- for its leadership
-
     def send(self, message: Message) -> None:
         """Send a message at once."""
         self._messages.append(message)
@@ -319,8 +311,6 @@ class RaftNode:
         self._await_election(now_s)
         if self.configuration.voters == {self.node_id}:  # nobody else can lead: there is nobody to wait for
             self._election_s = now_s
-
-    # --- elections
 
     def _await_election(self, now_s: float) -> None:
         least, most = self.config.election_least_s, self.config.election_most_s
@@ -442,8 +432,6 @@ class RaftNode:
         self.leader = self.node_id
         self._leadership = Leadership(self, first_index, now_s)
 
-    # --- following
-
     def _tell_stale(self, message: Message) -> None:
         """Tell a leader of an earlier term that it has been replaced."""
         if isinstance(message, AppendRequest | SnapshotPiece):
@@ -509,8 +497,6 @@ class RaftNode:
         for entry in entries:
             if entry.kind == KIND_CONFIGURATION:
                 self._configurations.append((entry.index, decode_configuration(entry.payload)))
-
-    # --- snapshots
 
     def _take_piece(self, piece: SnapshotPiece) -> None:
         if piece.last_index <= self.commit:  # perhaps it has just been installed, and isn't synced yet

@@ -48,9 +48,6 @@ NO_SNAPSHOT = Snapshot(0, 0, b"")
 """The empty snapshot, before the first entry."""
 
 
-# --- messages
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoteRequest:
     """A candidate asks for a vote; ``is_pre``: it asks whether it would get one in ``term``, and nobody changes.
@@ -156,9 +153,6 @@ Message = VoteRequest | VoteResponse | AppendRequest | AppendResponse | Snapshot
 MESSAGE_TYPES = (
     VoteRequest, VoteResponse, AppendRequest, AppendResponse, SnapshotPiece, SnapshotResponse, TimeoutNow,
 )  # fmt: skip
-
-
-# --- what comes out
 
 
 class Mark(NamedTuple):

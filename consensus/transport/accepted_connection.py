@@ -56,8 +56,6 @@ class AcceptedConnection(FramedConnection):
         self._tasks: set[asyncio.Task[None]] = set()
         self._urgent_tasks: set[asyncio.Task[None]] = set()
 
-    # --- frames and the end
-
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self._counters.connections_accepted += 1
@@ -104,15 +102,13 @@ class AcceptedConnection(FramedConnection):
             self.limit_frames(self._limits.frame_bytes(self.peer.purpose))
             self._acceptor.greeted(self, self.peer)
 
-    # --- requests
-
     def _serve(self, frame: memoryview, peer: Peer) -> None:
         start = read_request(frame)
         api = INTERNAL_API_BY_KEY.get(start.api_key)
         if api is None or api.key in (HELLO_KEY, HELLO_PROOF_KEY) or peer.purpose not in api.purposes:
             raise MalformedMessage(f"API {start.api_key} isn't served on a {peer.purpose.name.lower()} connection")
         if start.api_version != peer.version:
-            raise MalformedMessage(f"{api.name} v{start.api_version}, where the hello settled v{peer.version}")
+            raise MalformedMessage(f"{api.name} v{start.api_version}, but the hello negotiated v{peer.version}")
         request, end = codec(api.request, peer.version).decode(frame, start.body)
         if end != len(frame):
             raise MalformedMessage(f"{len(frame) - end} bytes follow a {api.name} request")

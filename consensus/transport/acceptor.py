@@ -110,8 +110,6 @@ class Acceptor:
 
         return AcceptorHello(self.identity, self._secret, secrets.token_bytes(NONCE_BYTES), admit)
 
-    # --- called by connections
-
     def opened(self, connection: AcceptedConnection) -> None:
         """Add a new connection, or drop one if there are too many."""
         self.connections.add(connection)
@@ -161,8 +159,6 @@ class Acceptor:
         self._refusals_since_log = 0
         self._logged_ms = self.now_ms()
 
-    # --- who may connect
-
     def _admit(self, connection: AcceptedConnection, peer: Peer) -> None:
         """Accept the peer. An older connection of the same node and purpose is closed. Raises HelloRefused."""
         if peer.purpose is Purpose.JOIN:
@@ -187,8 +183,6 @@ class Acceptor:
         same = by_purpose.get(peer.purpose)
         for connection in [*others, *([] if same is None else [same])]:
             connection.abort()
-
-    # --- watching
 
     def check(self) -> None:
         """Close stalled connections. Call this regularly."""

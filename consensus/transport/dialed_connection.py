@@ -95,8 +95,6 @@ class DialedConnection(FramedConnection):
         self._liveness = Liveness(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
         self._unsent_bytes = 0
 
-    # --- frames and the end
-
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self._counters.connections_dialed += 1
@@ -173,8 +171,6 @@ class DialedConnection(FramedConnection):
         if not self.is_connected and not self.lost.done():
             self.lost.set_result(None)
 
-    # --- requests
-
     def call(self, request: Any) -> asyncio.Future[Any]:
         """Send a request. Returns a future of the response, which may fail with ConnectionLost. Raises NotSent.
 
@@ -189,7 +185,7 @@ class DialedConnection(FramedConnection):
         if size_bytes > self._max_frame_bytes:
             raise RequestTooLarge(f"a request of {size_bytes} bytes, at most {self._max_frame_bytes} may be sent")
         if self.unsent_bytes + size_bytes > self._limits.unsent_bytes:
-            raise TooMuchOutstanding(f"{self.unsent_bytes} bytes wait for {self.peer_address} already")
+            raise TooMuchOutstanding(f"{self.unsent_bytes} bytes are already queued for {self.peer_address}")
         kind = Kind.URGENT_REQUEST if api.is_urgent else Kind.REQUEST
         if self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} has not answered {self._outstanding[kind]} requests")
@@ -206,8 +202,6 @@ class DialedConnection(FramedConnection):
         correlation_id = self._exchange.begin(Call(kind, codec(api.response, version), answer))
         self._outstanding[kind] += 1
         self.write(request_frame(api.key, version, correlation_id, body))
-
-    # --- Raft's messages
 
     def send(self, message: Message) -> bool:
         """Send a Raft message together with others of this turn. Returns False if it was dropped."""
@@ -246,8 +240,6 @@ class DialedConnection(FramedConnection):
         self._counters.raft_messages_sent += len(messages)
         self._write_request(Kind.BATCH, api, body, None)
 
-    # --- watching
-
     def check(self, now_ms: float) -> None:
         """Check whether the peer is alive. Call this regularly after the hello."""
         if self._peer is None or self.is_closing:
@@ -259,7 +251,7 @@ class DialedConnection(FramedConnection):
         match self._liveness.check(now_ms, is_waiting=len(self._exchange) > 0):
             case Verdict.DEAD:
                 self.loss = "silent"
-                logger.warning("closed the connection to node %d, which doesn't respond any more", self._peer.node_id)
+                logger.warning("closed the connection to node %d, which has stopped responding", self._peer.node_id)
                 self.abort()
             case Verdict.PING:
                 self._ping()

@@ -34,8 +34,6 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._frames: Iterator[memoryview] | None = None
         self._is_write_paused = False
 
-    # --- for subclasses
-
     def frame_received(self, frame: memoryview) -> None:
         """Handle a frame. It is only valid until this returns. Raises MalformedMessage."""
         raise NotImplementedError
@@ -51,8 +49,6 @@ class FramedConnection(asyncio.BufferedProtocol):
     def ended(self, error: Exception | None) -> None:
         """The connection is closed."""
         raise NotImplementedError
-
-    # --- the transport's calls
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports do all that asyncio.Transport does, without being one
@@ -83,8 +79,6 @@ class FramedConnection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self._is_write_paused = False
         self.go_on()
-
-    # --- frames
 
     def go_on(self) -> None:
         """Handle the received frames, then read on."""
@@ -127,8 +121,6 @@ class FramedConnection(asyncio.BufferedProtocol):
     def is_mid_frame(self) -> bool:
         """Whether a part of a frame was received."""
         return self._reader.is_mid_frame
-
-    # --- writing and closing
 
     @property
     def unsent_bytes(self) -> int:

@@ -153,13 +153,13 @@ class DialerHello:
         if not me.min_version <= answer.version <= me.max_version:
             raise VersionsDoNotMeet(_ranges(me, answer))
         if len(answer.nonce) != NONCE_BYTES or answer.nonce == self._nonce:
-            raise InvalidHello("the nonce of the answer is none")
+            raise InvalidHello("the response has an invalid nonce")
 
     def _proof_answered(self, correlation_id: int, body: Any) -> None:
         _expect(correlation_id, _PROOF_ID)
         assert self._secret is not None
         if self.peer is not None:
-            raise MalformedMessage("an answer that nobody asked for")
+            raise MalformedMessage("an unexpected response")
         answer = _decode(HelloProofResponse, body)
         if answer.error_code != HelloError.NONE:
             raise hello_refused(answer.error_code, answer.error_message)
@@ -239,7 +239,7 @@ class AcceptorHello:
         version = min(hello.max_version, me.max_version)
         if version < max(hello.min_version, me.min_version):
             raise VersionsDoNotMeet(_ranges(me, hello))
-        who = "a node that joins" if purpose is Purpose.JOIN else f"node {hello.node_id}"
+        who = "a joining node" if purpose is Purpose.JOIN else f"node {hello.node_id}"
         if me.cluster_id is None:
             raise NotJoined(f"{me} here hasn't joined any cluster yet")
         if hello.cluster_id != me.cluster_id and (hello.cluster_id is not None or purpose is not Purpose.JOIN):
@@ -247,7 +247,7 @@ class AcceptorHello:
         if hello.expected_node_id not in (NO_NODE, me.node_id):
             raise OtherNode(f"{me} listens here, not node {hello.expected_node_id}: check its address")
         if hello.node_id == me.node_id != NO_NODE:
-            raise IdTaken(f"{me} is here: another node uses its id, or its address is given as another one's")
+            raise IdTaken(f"{me} is here: another node uses its id, or its address is configured for another node")
         if hello.has_secret != (self._secret is not None):
             with_one, without = (who, me) if hello.has_secret else (me, who)
             raise SecretNeeded(f"{with_one} has a cluster.secret and {without} has none: set the same one on all nodes")
@@ -264,7 +264,7 @@ class AcceptorHello:
         try:
             if not self._secret.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body):
                 raise WrongSecret(
-                    f"the cluster.secret of node {self._candidate.node_id} isn't that of {self._identity}"
+                    f"the cluster.secret of node {self._candidate.node_id} doesn't match that of {self._identity}"
                 )
             self._admit(self._candidate)
             self.peer = self._candidate
@@ -284,7 +284,7 @@ def _purpose(hello: HelloRequest) -> Purpose:
     if len(hello.nonce) != NONCE_BYTES:
         raise InvalidHello(f"a nonce of {len(hello.nonce)} bytes")
     if len(hello.listen_host or "") > MAX_HOST_LENGTH:
-        raise InvalidHello("the name of a host is too long")
+        raise InvalidHello("the host name is too long")
     if hello.incarnation < 0 or hello.node_id < (NO_NODE if purpose is Purpose.JOIN else 0):
         raise InvalidHello(f"node {hello.node_id}, incarnation {hello.incarnation}")
     return purpose

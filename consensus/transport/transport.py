@@ -72,8 +72,6 @@ class Transport:
         self._ticker: asyncio.Task[None] | None = None
         self._is_stopping = False
 
-    # --- life
-
     async def start(self, listening: socket.socket | None = None) -> Address:
         """Listen, or use a socket that already does. Returns the address with the real port.
 
@@ -152,8 +150,6 @@ class Transport:
         self._ending.add(task)
         task.add_done_callback(self._ending.discard)
 
-    # --- sending
-
     def is_up(self, node_id: int, purpose: Purpose = Purpose.CONTROL) -> bool:
         """Whether the node is connected now."""
         return self._connection(node_id, purpose) is not None
@@ -198,8 +194,6 @@ class Transport:
     def _connection(self, node_id: int, purpose: Purpose) -> DialedConnection | None:
         links = self._links.get(node_id)
         return None if links is None else links[purpose].connection
-
-    # --- dialing
 
     async def _dial(self, address: Address, purpose: Purpose, node_id: int) -> DialedConnection:
         """Connect and say hello. Raises TransportError."""
@@ -247,8 +241,6 @@ class Transport:
     def _heard_at(self, node_id: int, address: Address | None) -> None:
         for link in self._links.get(node_id, {}).values():
             link.heard_of(address)
-
-    # --- time
 
     def _now_ms(self) -> float:
         return self._monotonic() * 1000

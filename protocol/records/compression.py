@@ -75,7 +75,7 @@ def decompress(codec: int, data: Packed, max_bytes: int = MAX_UNPACKED_BYTES) ->
     try:
         known = Codec(codec)
     except ValueError:
-        raise UnsupportedCompressionType(f"no compression has number {codec}") from None
+        raise UnsupportedCompressionType(f"unknown compression codec {codec}") from None
     if known is Codec.NONE:
         return bytes(data)
     if known is Codec.GZIP:
@@ -96,7 +96,7 @@ def _cramjam(codec: Codec) -> ModuleType:
 
 
 def _too_large(codec: Codec, max_bytes: int) -> MessageTooLarge:
-    return MessageTooLarge(f"{codec.name.lower()} data that unpack to more than {max_bytes} bytes")
+    return MessageTooLarge(f"{codec.name.lower()} data decompresses to more than {max_bytes} bytes")
 
 
 def _compress_gzip(data: Packed) -> bytes:
@@ -116,11 +116,11 @@ def _decompress_gzip(data: Packed, max_bytes: int) -> bytes:
         try:
             unpacked += member.decompress(data, max_bytes - len(unpacked) + 1)
         except zlib.error as error:
-            raise CorruptMessage(f"gzip data that are corrupt: {error}") from None
+            raise CorruptMessage(f"gzip data is corrupt: {error}") from None
         if len(unpacked) > max_bytes:
             raise _too_large(Codec.GZIP, max_bytes)
         if not member.eof:
-            raise CorruptMessage("gzip data that are cut off")
+            raise CorruptMessage("gzip data is cut off")
         data = member.unused_data
         if not data.startswith(GZIP_MAGIC):
             return bytes(unpacked)
@@ -144,11 +144,11 @@ def _decompress_lz4(data: Packed, max_bytes: int) -> bytes:
     try:
         unpacked: bytes = decompressor.decompress(data, max_bytes + 1)
     except RuntimeError as error:
-        raise CorruptMessage(f"lz4 data that are corrupt: {error}") from None
+        raise CorruptMessage(f"lz4 data is corrupt: {error}") from None
     if len(unpacked) > max_bytes:
         raise _too_large(Codec.LZ4, max_bytes)
     if not decompressor.eof:
-        raise CorruptMessage("lz4 data that are cut off")
+        raise CorruptMessage("lz4 data is cut off")
     return unpacked
 
 
@@ -173,7 +173,7 @@ def _decompress_snappy(data: memoryview, max_bytes: int) -> bytes:
                 raise _too_large(Codec.SNAPPY, max_bytes)
             unpacked += cramjam.snappy.decompress_raw(block)
     except cramjam.DecompressionError as error:
-        raise CorruptMessage(f"snappy data that are corrupt: {error}") from None
+        raise CorruptMessage(f"snappy data is corrupt: {error}") from None
     return bytes(unpacked)
 
 
@@ -182,7 +182,7 @@ def _snappy_blocks(data: memoryview) -> Iterator[memoryview]:
         yield data
         return
     if len(data) < len(XERIAL_HEADER):
-        raise CorruptMessage("snappy data that are cut off")
+        raise CorruptMessage("snappy data is cut off")
     position = len(XERIAL_HEADER)
     while position + _INT32.size <= len(data):
         (size,) = _INT32.unpack_from(data, position)
@@ -202,7 +202,7 @@ def _decompress_zstd(data: Packed, max_bytes: int) -> bytes:
         except cramjam.DecompressionError as error:
             if str(error) == ROOM_IS_FULL:
                 raise _too_large(Codec.ZSTD, max_bytes) from None
-            raise CorruptMessage(f"zstd data that are corrupt: {error}") from None
+            raise CorruptMessage(f"zstd data is corrupt: {error}") from None
         if size > max_bytes:
             raise _too_large(Codec.ZSTD, max_bytes)
         return room[:size]

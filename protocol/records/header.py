@@ -160,7 +160,7 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
     if attributes & TRANSACTIONAL:
         raise TransactionsNotSupported("transactions are not supported")
     if base_offset:
-        raise InvalidRecord(f"a producer's batch begins at offset 0, this one at {base_offset}")
+        raise InvalidRecord(f"a producer's batch must begin at offset 0, not {base_offset}")
     if crc32c(batch[CRC_COVERS_FROM:]) != crc:
         raise CorruptMessage("the record batch doesn't match its checksum")
     if attributes:
@@ -182,9 +182,9 @@ def check_fields(batch: memoryview) -> tuple[int, ...]:
 def _check_attributes(attributes: int) -> None:
     codec = attributes & CODEC_MASK
     if codec > LAST_CODEC:
-        raise UnsupportedCompressionType(f"no compression has number {codec}")
+        raise UnsupportedCompressionType(f"unknown compression codec {codec}")
     if attributes & CONTROL:
-        raise InvalidRecord("clients don't write control batches")
+        raise InvalidRecord("clients can't write control batches")
 
 
 def _can_hold(batch: memoryview, size: int, count: int) -> bool:

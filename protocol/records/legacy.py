@@ -43,7 +43,7 @@ def entry_magics(buffer: memoryview) -> Iterator[tuple[int, int]]:
     while (left := len(buffer) - position) >= LOG_OVERHEAD_BYTES:
         (size,) = _SIZE.unpack_from(buffer, position + SIZE_AT)
         if size < MIN_LEGACY_MESSAGE_BYTES:
-            raise CorruptMessage(f"a batch says its length is {size}, less than any format's smallest")
+            raise CorruptMessage(f"a batch says its length is {size}, less than the minimum for any format")
         if left <= MAGIC_AT:
             return
         (magic,) = _MAGIC.unpack_from(buffer, position + MAGIC_AT)
@@ -64,10 +64,10 @@ def refusal(buffer: memoryview) -> KafkaError:
             return NotOneBatch(f"no whole record batch in {len(buffer)} bytes")
         if magic != CURRENT_MAGIC:
             return NotOneBatch(
-                f"a message set of magic {magic}, but Produce takes only magic {CURRENT_MAGIC} since version 3"
+                f"a message set of magic {magic}, but Produce accepts only magic {CURRENT_MAGIC} since version 3"
             )
         if next(entries, None) is not None:
-            return NotOneBatch("more than one record batch where exactly one is taken")
+            return NotOneBatch("more than one record batch where exactly one is allowed")
     except CorruptMessage as error:
         return error
     if size < MIN_BATCH_LENGTH:
@@ -75,4 +75,4 @@ def refusal(buffer: memoryview) -> KafkaError:
     (checksum,) = _CRC.unpack_from(buffer, CRC_AT)
     if crc32c(buffer[CRC_COVERS_FROM : LOG_OVERHEAD_BYTES + size]) != checksum:
         return CorruptMessage("the record batch doesn't match its checksum")
-    return NotOneBatch(f"{len(buffer) - size - LOG_OVERHEAD_BYTES} bytes after the record batch that are none")
+    return NotOneBatch(f"{len(buffer) - size - LOG_OVERHEAD_BYTES} stray bytes after the record batch")

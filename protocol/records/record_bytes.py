@@ -121,10 +121,12 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
             else:
                 at += 1
             if at != end:
-                raise InvalidRecord(f"the parts of record {index} end {abs(end - at)} bytes off its own end")
+                raise InvalidRecord(
+                    f"the fields of record {index} differ from its declared length by {abs(end - at)} bytes"
+                )
             yield start, end, timestamp_delta, offset_delta, key_at, key_bytes, value_at, value_bytes
     except IndexError:
-        raise InvalidRecord("the records end before the last of them does") from None
+        raise InvalidRecord("the last record is truncated") from None
     if end != total:
         raise InvalidRecord(f"{total - end} bytes after the last of {count} records")
 

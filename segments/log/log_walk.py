@@ -40,7 +40,7 @@ def find_batch(files: Files, fd: int, position: int, end: int, offset: int) -> t
         position += at
     if position == end:
         return end, 0
-    raise KafkaStorageError(f"no batch at position {position}, where one with offset {offset} is looked for")
+    raise KafkaStorageError(f"no batch at position {position} while looking for offset {offset}")
 
 
 def last_boundary(files: Files, fd: int, position: int, limit: int) -> int:

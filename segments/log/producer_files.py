@@ -42,7 +42,7 @@ def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
         files.sync_folder(log.folder.path)
         log.unwritten_producers = None
     except OSError as error:
-        logger.warning("%s: the state of its producers couldn't be written: %s", log.file.path, error)
+        logger.warning("%s: its producer state couldn't be written: %s", log.file.path, error)
         log.unwritten_producers = snapshot
 
 

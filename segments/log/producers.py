@@ -162,7 +162,7 @@ class Producers:
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
         if now_ms < self._complete_ms and base_sequence and (state is None or epoch >= state.epoch):
-            raise EarlierOnTheirWay(f"producer {producer_id}: earlier batches may still come from the last leader")
+            raise EarlierOnTheirWay(f"producer {producer_id}: earlier batches may still come from the previous leader")
         if state is None:
             return None
         if now_ms - state.last_seen_ms >= self.expiration_ms:
@@ -209,7 +209,7 @@ class Producers:
         if now_ms >= refusal.until_ms:
             del self._refusals[producer_id]
         elif refusal.epoch == epoch and _is_behind(base_sequence, refusal.base_sequence):
-            raise refusal.error(f"behind a batch that was refused: {refusal.text}")
+            raise refusal.error(f"an earlier batch was refused: {refusal.text}")
 
     def record(
         self, producer_id: int, epoch: int, batch: ProducerBatch, now_ms: int, sender: int = UNKNOWN_SENDER

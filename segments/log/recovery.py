@@ -160,7 +160,7 @@ class LogRecovery:
             files.close(fd)
         recovery.damaged_bytes = sum(stretch.end - stretch.start for stretch in damage)
         logger.error(
-            "%s (%s) is damaged at byte %d, behind offset %d (%s): %d bytes can't be read and are kept in %s; %s",
+            "%s (%s) is damaged at byte %d, after offset %d (%s): %d bytes can't be read and are kept in %s; %s",
             self._path,
             self._folder.topic,
             damaged_at,
@@ -190,7 +190,7 @@ class LogRecovery:
             for position in range(begin, self._log.position, COPY_BYTES):
                 piece = self._files.pread(fd, min(COPY_BYTES, self._log.position - position), position)
                 write_exactly(self._files, fd, piece, position)
-            self.recovery.rebuilt.append("what a failed sync may have lost")
+            self.recovery.rebuilt.append("data that a failed sync may have lost")
         self._files.fdatasync(fd)
         self._files.sync_folder(self._folder.path)
         if has_failed:
@@ -220,8 +220,8 @@ class LogRecovery:
         if self._has_lost_power or not folder.had_log(facts.id):
             return
         logger.error(
-            "%s (%s) is gone, with all that was in it: the partition goes on at offset %d. If there is a copy of the"
-            " file, put it back and start again",
+            "%s (%s) is gone, with all its records: the partition continues at offset %d. If there is a copy of the "
+            "file, put it back and start again",
             self._path,
             folder.topic,
             facts.first_offset,
@@ -275,4 +275,4 @@ def complete_indexes(indexes: SegmentIndexes, read: Read, end: int, path: str) -
     try:
         indexes.note_all(scan_headers(read, begin, end))
     except DamagedLog as damage:
-        logger.error("%s is damaged though it was synced, what lies there can't be read: %s", path, damage)
+        logger.error("%s is damaged though it was synced, and that part can't be read: %s", path, damage)

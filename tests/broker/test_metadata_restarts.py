@@ -1,4 +1,4 @@
-"""The cluster image over restarts of its metadata log, as the original's probes tried them (shared/original.md)."""
+"""The cluster image over restarts of its metadata log, as the original's probes tried them."""
 
 from __future__ import annotations
 

@@ -70,7 +70,7 @@ def test_a_node_that_cant_follow_its_metadata_says_so_and_asks_to_be_stopped(
             assert answer.topics[0].error_code != 0
         async with asyncio.timeout(5):
             await node.has_failed.wait()
-        assert node.unready_reasons() == ["the metadata log can't be followed: a command from the future"]
+        assert node.unready_reasons() == ["the metadata log can't be applied: a command from the future"]
         await node.stop()
 
     asyncio.run(scenario())

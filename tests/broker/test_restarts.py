@@ -1,6 +1,6 @@
 """The same data folder started again and again, after orderly stops and after none: the same ids, chains and records.
 
-The original's third start exited, its fourth came up empty; its counts began at 0 again (shared/original.md).
+The original's third start exited, its fourth came up empty; its counts began at 0 again.
 """
 
 from __future__ import annotations

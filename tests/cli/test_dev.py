@@ -80,7 +80,7 @@ def test_a_cluster_that_runs_already_is_named(tmp_path: Path) -> None:
         second = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert second.returncode == 1
     assert second.stderr == (
-        f"walrusmq dev: the cluster in {tmp_path / 'cluster'} is running already; --data-dir starts another\n"
+        f"walrusmq dev: the cluster in {tmp_path / 'cluster'} is already running; --data-dir starts another\n"
     )
 
 
@@ -109,7 +109,7 @@ def test_the_cluster_goes_on_without_a_node_that_is_removed_and_grows_again(tmp_
         process.send_signal(signal.SIGHUP)  # as a terminal that is closed sends it
         said = process.communicate(timeout=PATIENCE_S)[0]
         assert process.returncode == 0
-        assert not is_noticed or "node 3 was removed from the cluster; the others go on\n" in said
+        assert not is_noticed or "node 3 was removed from the cluster; the others keep running\n" in said
     with dev(tmp_path) as (_, again):
         assert {each["node_id"] for each in again} - {4} == {1, 2}
     with dev(tmp_path) as (_, again):
@@ -124,7 +124,7 @@ def test_when_a_node_is_killed_the_others_go_on_and_it_can_be_started_again(tmp_
         assert process.stdout is not None
         lines = iter(process.stdout)
         told = next(line for line in lines if "was killed by" in line)
-        assert told.startswith("node 1 was killed by SIGKILL; the others go on. Start it again: walrusmq serve ")
+        assert told.startswith("node 1 was killed by SIGKILL; the others keep running. Start it again: walrusmq serve ")
         assert not (tmp_path / "ready.json").exists(), "it is there while all of them serve"
         admin = AdminClient({"bootstrap.servers": facts[1]["listen"]})
         until_brokers(admin, [2, 3])  # before it is asked for more: it would stay with the controller that was killed

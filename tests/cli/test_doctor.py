@@ -25,7 +25,7 @@ def test_where_nothing_listens_that_is_a_problem_with_advice(capsys: pytest.Capt
     assert main(["doctor", "--bootstrap", free_address()]) == 1
     out = capsys.readouterr().out
     assert "nothing listens there" in out
-    assert "`walrusmq serve` starts a broker" in out
+    assert "start a broker with `walrusmq serve`" in out
 
 
 def test_what_is_wrong_comes_with_what_to_do() -> None:

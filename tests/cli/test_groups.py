@@ -43,7 +43,7 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
 
 
 def test_a_group_is_only_reset_to_a_place(capsys: pytest.CaptureFixture[str]) -> None:
-    assert "is neither earliest, latest" in said(capsys, "groups", "reset", "g", "--to", "there", code=2)
+    assert "isn't earliest, latest" in said(capsys, "groups", "reset", "g", "--to", "there", code=2)
     assert "has read nothing yet" in said(capsys, "groups", "reset", "nobody", "--to", "latest", code=1)
 
 

@@ -150,4 +150,4 @@ def test_a_broker_that_is_alone_is_shown(broker: Broker, capsys: pytest.CaptureF
     assert main(["node", "remove", "1", "--bootstrap", address]) == 1
     out, err = capsys.readouterr()
     assert out.splitlines()[1].split()[:6] == ["1", "controller", "live", "0.0", "s", address]
-    assert err == "walrusmq node remove: node 1 is the only one that votes: without it there is no cluster\n"
+    assert err == "walrusmq node remove: node 1 is the only voter: without it there is no cluster\n"

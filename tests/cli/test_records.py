@@ -138,13 +138,13 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
     ("words", "told"),
     [
         (["produce", "t", "a", "--tombstone"], "choose one"),
-        (["produce", "t", "-H", "x"], "'x' isn't like name=value"),
+        (["produce", "t", "-H", "x"], "'x' should look like name=value"),
         (["produce", "t", "--compression", "zip", "a"], "'zip' is not one of 'none', 'gzip'"),
         (["consume", "nowhere"], "there is no topic nowhere"),
         (["consume", "t", "--since", "soon"], "isn't a time like 10m"),
         (["consume", "t", "--format", "{colour}"], "isn't a format"),
         (["consume", "t", "--partition", "7"], "there is no partition 7"),
-        (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset` moves it"),
+        (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset` moves them"),
     ],
 )
 def test_what_cant_be_done_is_told_in_one_line(

@@ -57,7 +57,7 @@ def test_json_describes_partitions_and_settings(capsys: pytest.CaptureFixture[st
     [
         (["create", "there"], 1, "TOPIC_ALREADY_EXISTS"),
         (["create", "there", "--if-missing"], 0, "there already exists"),
-        (["create", "x", "-c", "retention"], 2, "'retention' isn't like retention.ms=3600000"),
+        (["create", "x", "-c", "retention"], 2, "'retention' should look like retention.ms=3600000"),
         (["create", "x", "-c", "retention=1"], 1, "Unknown topic config name: retention"),
         (["create", "a b"], 1, "INVALID_TOPIC"),
         (["alter", "there"], 2, "say what to change"),

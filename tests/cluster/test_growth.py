@@ -153,4 +153,4 @@ def test_nodes_join_and_leave_under_load_and_nobody_waits_for_longer_than_an_ele
         grow_and_shrink(nodes)
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         log = "".join(node.log_text() for node in nodes.nodes.values())
-        assert log.index("node 4 joins") < log.index("the nodes that vote now are 2, 3, 4")
+        assert log.index("node 4 joins") < log.index("the voters are now 2, 3, 4")

@@ -71,7 +71,7 @@ def test_a_node_leaves_with_its_data(tmp_path: Path) -> None:
         for group_id, offset in groups.items():
             commit(nodes, group_id, offset)
         printed = command(nodes, "node", "remove", "3").splitlines()
-        assert "node 3 hands on what it holds before it leaves" in printed[0]
+        assert "node 3 is handing over its data before it leaves" in printed[0]
         assert printed[-1] == "node 3 is removed. You can delete its data folder."
         assert nodes.nodes[3].wait_ended() == REMOVED_CODE
         left = [path for path in (tmp_path / "node3").glob("**/topics/*/*.log") if path.stat().st_size]

@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 pytestmark = pytest.mark.slow
 
 SESSION_S = 3.5
-REMOVED = "was removed from the cluster, and its id isn't given again"
+REMOVED = "was removed from the cluster, and its id can't be reused"
 METADATA = DescribeQuorumRequest(
     topics=[RequestedTopic(topic_name="__cluster_metadata", partitions=[RequestedPartition(partition_index=0)])]
 )
@@ -133,7 +133,7 @@ def test_a_node_that_died_is_shown_removed_and_told_so_and_another_joins(tmp_pat
         with_its_id = BrokerProcess(tmp_path / "same-id", {"join": nodes.nodes[1].internal, "node.id": 3})
         with_its_id.launch()
         assert with_its_id.wait_ended() == 1
-        assert "node id 3 was that of a node that has been removed" in with_its_id.log_text()
+        assert "node id 3 belonged to a node that has been removed" in with_its_id.log_text()
         nodes.nodes[4] = BrokerProcess(tmp_path / "four", {"join": nodes.nodes[2].internal}).start()
         eventually(lambda: members(nodes, 1) == [{1, 2, 4}] * 3 and all_vote(nodes, 4))
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
@@ -162,7 +162,7 @@ def test_the_controller_hands_over_and_leaves_down_to_the_last_node(tmp_path: Pa
         eventually(lambda: nodes.controller(last) == last)
         assert members(nodes, last) == [{last}] * 3
         refused = remove(nodes, last, last)
-        assert (refused.returncode, "is the only one that votes" in refused.stderr) == (1, True)
+        assert (refused.returncode, "is the only voter" in refused.stderr) == (1, True)
         nodes.nodes[4] = BrokerProcess(tmp_path / "four", {"join": nodes.nodes[last].internal}).start()
         eventually(lambda: members(nodes, 4) == [{last, 4}] * 3)
         assert nodes.voters(4) == {last}
@@ -177,8 +177,8 @@ def test_what_only_that_node_holds_keeps_it_while_it_is_dead(tmp_path: Path) -> 
         eventually(lambda: is_dead(nodes, 3, 1))
         refused = remove(nodes, 3, 2)
         assert refused.returncode == 1
-        assert "node 3 holds 1 partition(s) of which there is no other copy: orders-" in refused.stderr
-        assert "start the node, so that it can hand them on" in refused.stderr
+        assert "node 3 holds the only copy of 1 partition(s): orders-" in refused.stderr
+        assert "start the node, so that it can hand them over" in refused.stderr
         admin = nodes.admin(2)
         admin.delete_topics(["orders"], operation_timeout=15)["orders"].result(30)
         assert remove(nodes, 3, 2).returncode == 0

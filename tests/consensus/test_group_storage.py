@@ -111,9 +111,6 @@ def test_nothing_stays_open_after_close_or_a_refusal() -> None:
     assert not disk.open_files
 
 
-# --- what several nodes need: another suffix, another node's snapshot
-
-
 def entries(first: int, last: int, term: int) -> list[Entry]:
     return [Entry(index, term, b"%d of %d" % (index, term) * 5) for index in range(first, last + 1)]
 

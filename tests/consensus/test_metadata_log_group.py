@@ -212,9 +212,6 @@ def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.MonkeyP
     run(scenario)
 
 
-# --- disks
-
-
 def test_a_leader_whose_disk_fails_hands_over_and_commands_go_on() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)

@@ -41,8 +41,6 @@ class Member:
         self.storage = GroupStorage(FOLDER, self.disk, log_file_bytes=SMALL_FILE_BYTES)
         self.storage.open()
 
-    # --- what a member does
-
     def act(self) -> None:
         if self.unfinished is not None:
             self._persist(*self.unfinished)
@@ -136,8 +134,6 @@ class Member:
 
     def _term_at(self, index: int) -> int:
         return self.log[index - 1].term if index else 0
-
-    # --- what is found
 
     def reopen(self) -> None:
         """Open what is left, perhaps not at the first go, and go on from it as a member does."""

@@ -51,9 +51,9 @@ def test_a_field_may_have_another_name_in_kafkas_descriptions() -> None:
     [
         ({"acks": "1"}, "acks: '1' is of the wrong type"),
         ({"acks": True}, "acks: True is of the wrong type"),
-        ({"topicData": {}}, "topicData: {} is no list"),
+        ({"topicData": {}}, "topicData: {} isn't a list"),
         ({"topicData": [{"topicId": "AA"}]}, r"topicData\[0\].partitionData: missing"),
-        ({"topicData": [{"topicId": "*", "partitionData": []}]}, r"topicData\[0\].topicId: .* is no base64"),
+        ({"topicData": [{"topicId": "*", "partitionData": []}]}, r"topicData\[0\].topicId: .* isn't base64"),
         ({"other": 1}, "ProduceRequest has no 'other'"),
     ],
 )

@@ -95,7 +95,7 @@ def test_show_prints_a_single_message_by_its_name(name: str, capsys: pytest.Capt
 @pytest.mark.parametrize(
     ("api", "version", "reason"),
     [
-        ("Prodduce", "9", "no API 'Prodduce' is declared; these are: Produce, Fetch"),
+        ("Prodduce", "9", "no API 'Prodduce' is declared; known APIs: Produce, Fetch"),
         ("Produce", "2", "Produce has versions 3 to 13, not 2"),
         ("Produce", "nine", "'nine' isn't a version"),
         ("Produce", "-1", "'-1' isn't a version"),

@@ -29,4 +29,4 @@ def test_a_difference_has_the_path_of_its_place() -> None:
 
 def test_a_batch_that_should_be_refused_and_is_not_is_a_problem() -> None:
     vector = {**VECTORS["none-headers"], "valid": False}
-    assert list(check_record_batches("", vector)) == ["taken, though it should be refused"]
+    assert list(check_record_batches("", vector)) == ["accepted, though it should be refused"]

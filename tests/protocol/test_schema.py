@@ -194,7 +194,7 @@ def test_a_copy_of_a_shared_default_can_be_changed() -> None:
 
 
 def test_a_list_cannot_be_given_as_a_default_since_all_messages_would_share_it() -> None:
-    with pytest.raises(AssertionError, match="the default of every array"):
+    with pytest.raises(AssertionError, match="arrays already default"):
         field(Array(Int32), "0+", default=[])
 
 

@@ -97,8 +97,8 @@ def test_lines_are_read_with_their_numbers_compressed_or_not(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("name", "content", "reason"),
     [
-        ("a.jsonl", b'{"a":1}\n{', "line 2 is no JSON"),
-        ("a.jsonl", b"[1]", "line 1 is no JSON object"),
+        ("a.jsonl", b'{"a":1}\n{', "line 2 isn't JSON"),
+        ("a.jsonl", b"[1]", "line 1 isn't a JSON object"),
         ("a.jsonl", b"\xff\xfe", "utf-8"),
         ("a.jsonl.gz", b"plain", "[Nn]ot a gzipped file"),
         ("a.jsonl.gz", gzip.compress(b'{"a":1}\n', mtime=0)[:-9], "ended before"),

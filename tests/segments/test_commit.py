@@ -191,7 +191,7 @@ async def test_an_unexpected_failure_is_told_as_one_of_the_sync(
     bench.commit.request(log, bench.report)
     await bench.until(1)
     assert "ZeroDivisionError: a fault of ours" in str(bench.done[0][2])
-    assert "failed in an unexpected way" in caplog.text
+    assert "failed unexpectedly" in caplog.text
     await bench.commit.stop()
     bench.pool.close()
 

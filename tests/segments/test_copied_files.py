@@ -38,7 +38,7 @@ def test_a_copy_that_was_cut_off_leaves_nothing_to_the_next_one(folder: Partitio
     begin_copy(FILES, folder, 3, 2)
     write(folder, LOG, 0, b"first")
     write(folder, INDEX, 0, b"old")
-    with pytest.raises(PartOutOfOrder, match="has 5 bytes by now, and not 7"):
+    with pytest.raises(PartOutOfOrder, match="has 5 bytes, not 7"):
         write(folder, LOG, 7, b"second")
     begin_copy(FILES, folder, 3, 2)
     write(folder, LOG, 0, b"new")

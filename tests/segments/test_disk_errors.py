@@ -47,7 +47,7 @@ async def test_a_full_disk_refuses_and_resumes_by_itself(tmp_path: Path, room: i
     assert partition.log_end_offset == 1
     assert values(read_all(partition)) == [b"a"]
     disk.room = None
-    with pytest.raises(KafkaStorageError, match="behind a batch that was refused"):
+    with pytest.raises(KafkaStorageError, match="an earlier batch was refused"):
         append(partition, "d", producer=Producer(7, 0, 2))
     assert (await append_durably(partition, "c", producer=Producer(7, 0, 1))).base_offset == 1
     assert store.write_failures() == []

@@ -92,8 +92,6 @@ class Checks:
         self._completed_index = 0
         self._voters: tuple[int, frozenset[int]] | None = None
 
-    # --- the group: what an Observer sees
-
     def started(self, member: RaftMember) -> None:
         """A start begins from what is durable: a snapshot at the most.
 
@@ -190,8 +188,6 @@ class Checks:
             self._commits[member.node_id] = core.commit
         self._members[member.node_id] = core.configuration
 
-    # --- clients
-
     def begin_operation(self) -> int:
         """A client asks for something; gives what must be in its answer, as an index."""
         return self._completed_index
@@ -228,8 +224,6 @@ class Checks:
             raise Violation(LINEARIZABLE, f"a read of {key} as of {index} gives {value} instead of {expected}")
         self._completed_index = max(self._completed_index, index)
 
-    # --- the end
-
     def check_end(self, member: RaftMember) -> None:
         """Once all is calm every node has all that was acknowledged, and nothing else than the others."""
         self._check_image(member.node_id, member.image.applied_index, member.image)
@@ -250,8 +244,6 @@ class Checks:
             entry = self.committed[at].entry
             image.apply(at, decode_command(entry.payload) if entry.kind == KIND_COMMAND else None)
         return image
-
-    # --- inside
 
     def _check_matching(self, member: RaftMember, entry: Entry, previous_term: int | None) -> None:
         """Two logs that have an entry of the same index and term are the same up to there (by induction)."""

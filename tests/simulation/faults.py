@@ -102,8 +102,6 @@ class Faults:
         inject()
         self._plan_next()
 
-    # --- machines
-
     def _crash(self) -> None:
         self._crash_one(self._any_node())
 
@@ -160,8 +158,6 @@ class Faults:
 
         self._later(STORM_US, go_on)
 
-    # --- the network
-
     def _cut_off(self) -> None:
         self._isolate(self._any_node())
 
@@ -206,8 +202,6 @@ class Faults:
             network.weather = self._plan.weather
 
         self._later(STORM_US, calm_down)
-
-    # --- inside
 
     def _later(self, span_us: tuple[int, int], action: Callable[[], None]) -> None:
         """Undo a fault after a while, unless all has been mended meanwhile."""

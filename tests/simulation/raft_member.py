@@ -130,8 +130,6 @@ class RaftMember:
         self._read_count = 0
         observer.started(self)
 
-    # --- what clients ask
-
     def propose(self, command: Command, answer: Answer) -> None:
         """Have a command taken into the log: answers Acknowledged, Refused, or never."""
         assert len(self._waiting) < MAX_WAITING, "clients ask without end"
@@ -169,8 +167,6 @@ class RaftMember:
             earlier.answer(Refused())
         self._proposals[index] = _Proposal(term, answer)
 
-    # --- what a part does
-
     def receive(self, body: Message) -> None:
         """A message of another core has come."""
         self.node.note(f"gets {describe(body)}")
@@ -192,8 +188,6 @@ class RaftMember:
         self._begin_writing()
         self._begin_snapshot()
         self._observer.settled(self)
-
-    # --- inside
 
     def _now_s(self) -> float:
         return self.node.clock.now_s()
@@ -297,8 +291,6 @@ class RaftMember:
         for read_index, key, answer in waiting:
             if read_index <= applied_index:
                 answer(ReadAnswer(applied_index, self.image.values.get(key)))
-
-    # --- snapshots of its own
 
     def _begin_snapshot(self) -> None:
         """Beside the log's rounds, as a thread of its own would."""

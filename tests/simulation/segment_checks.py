@@ -65,8 +65,6 @@ class SegmentChecks:
         if not condition and self.found is None:
             self.found = Violation(check, text)
 
-    # --- the cluster
-
     def committed(self, entry: Entry) -> None:
         """A command takes effect: from now on another node may lead."""
         change = cluster_command(decode_command(entry.payload)) if entry.kind == KIND_COMMAND else None
@@ -110,8 +108,6 @@ class SegmentChecks:
                     self._hold(False, SEALED_COUNTS, f"node {node_id} knows {segment}, recorded was {known}")
             self._checked[node_id, index] = sealed
 
-    # --- the nodes
-
     def settled(self, node_id: int, partitions: Iterable[SimulatedPartition]) -> None:
         """Whoever would take a record now is the one who may."""
         for partition in partitions:
@@ -154,8 +150,6 @@ class SegmentChecks:
                 self._hold(last < place, HAND_OVER, f"node {source} hands over {record} too late")
                 last = place
             self.arrived(node_id, record)
-
-    # --- the end
 
     def check_end(self, places: Mapping[tuple[int, str, int], int]) -> None:
         """Readers have got to the end: ``places`` are the offsets at which they have found the records."""

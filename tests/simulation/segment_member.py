@@ -121,8 +121,6 @@ class SegmentMember:
         self._sessions_restored, raft.on_restored = raft.on_restored, self._restored
         self._follow_session()
 
-    # --- what a part does
-
     def receive(self, body: Question | Reply | Wish) -> None:
         """Another node asks, answers, or has a command for the leader of the metadata log."""
         match body:
@@ -164,8 +162,6 @@ class SegmentMember:
     def lasts_until(self) -> float:
         """When the lease ends, by the node's clock."""
         return self._sessions.session.valid_until_s
-
-    # --- what clients ask
 
     def leader_of(self, index: int) -> int:
         """Who leads, as far as this node knows."""
@@ -233,8 +229,6 @@ class SegmentMember:
         except (KafkaError, TransportError) as error:
             answer(error)
 
-    # --- what the product's parts are handed
-
     async def ask(self, node_id: int, request: Any, timeout_ms: int) -> Any:
         """Have another node answer. Raises AnswerTimedOut."""
         self._count += 1
@@ -290,8 +284,6 @@ class SegmentMember:
             self.node.after(0, lambda: self.receive(wish))
         elif leader != NOBODY:
             self.node.send(leader, CHANNEL, wish)
-
-    # --- the image
 
     def _applied(self, index: int, command: Command) -> None:
         self._sessions_applied(index, command)

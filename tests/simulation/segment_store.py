@@ -120,8 +120,6 @@ class SimulatedPartition:
         first_offset: int = self.log.facts.first_offset
         return first_offset + self.file.synced
 
-    # --- appends
-
     def append(self, batch: memoryview, now_ms: int, sender: int = 0) -> Appended:
         if not self.is_open:
             raise self.gone() if self.is_gone else SegmentStopped(f"{self} is being sealed")
@@ -179,8 +177,6 @@ class SimulatedPartition:
         elif self.is_rolling:
             self.seal(self.count())
 
-    # --- rollovers
-
     @property
     def is_due(self) -> bool:
         """Whether the open segment has enough."""
@@ -235,8 +231,6 @@ class SimulatedPartition:
 
     def gone(self) -> KafkaError:
         return NotLeaderOrFollower(f"{self} isn't led by this node any more")
-
-    # --- what never changes here
 
     def check_leader_epoch(self, epoch: int) -> None:
         """Clients here know of none."""

@@ -87,8 +87,6 @@ class SessionMember:
         """The controller's view."""
         return SessionWatch(LEASE_S, MARGIN_S)
 
-    # --- what a part does
-
     def receive(self, body: Beat | BeatAnswer | Registration) -> None:
         """Another node's session part has sent this."""
         match body:
@@ -139,8 +137,6 @@ class SessionMember:
         """The same as the Raft core has it."""
         return self._raft.core.quorum_confirmed_s
 
-    # --- its own session
-
     def is_valid(self) -> bool:
         """Whether the node takes itself for live."""
         return self.session.is_valid(self._now_s())
@@ -172,8 +168,6 @@ class SessionMember:
         else:
             self.session.ended(beat.incarnation)
 
-    # --- the image
-
     def _applied(self, index: int, command: Command) -> None:
         node_id = command.session_of
         if node_id is None:
@@ -198,8 +192,6 @@ class SessionMember:
         elif incarnation != self.session.incarnation:
             self.session.registered(incarnation, self._registrations[token])
 
-    # --- the controller
-
     def _heard(self, beat: Beat) -> None:
         refusal = self._watch.heard(beat.node_id, beat.incarnation, self._now_s(), beat.beat)
         if refusal is not None and self._watch.is_controlling:
@@ -213,8 +205,6 @@ class SessionMember:
                 self._watch.not_ended(dead)
 
         self._raft.propose(self._command(dead.node_id, f"{END}{dead.incarnation}"), decided)
-
-    # --- inside
 
     def _command(self, node_id: int, value: str) -> Command:
         self._command_count += 1

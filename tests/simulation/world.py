@@ -110,8 +110,6 @@ class World:
         ]
         self._administrator = Administrator(self, self._random("administrator"), self.plan.change_gap_us)
 
-    # --- what its inhabitants see
-
     def member(self, node_id: int) -> RaftMember | None:
         """The Raft member of a node that is up."""
         for part in self.nodes[node_id].parts:
@@ -134,8 +132,6 @@ class World:
         self.retired.add(node_id)
         if node.is_up:
             node.crash()
-
-    # --- a run
 
     def run(self) -> Statistics:
         """Turmoil, then calm. Raises Violation."""
@@ -260,8 +256,6 @@ class World:
             return False
         self._run_for(STEP_US)
         return all(member.image.applied_index >= goal for member in members)
-
-    # --- inside
 
     def _random(self, purpose: str) -> Random:
         """Each has its own source, so that a draw more in one place changes nothing in the others."""

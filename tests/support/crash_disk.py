@@ -92,8 +92,6 @@ class CrashDisk(OsFiles):
         self._inodes: dict[int, _Inode] = {}
         self._paths: dict[int, str] = {}
 
-    # --- what tests do to it
-
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
         """Let the next calls of that name fail whose path contains `path`."""
         self._faults += [(call, path, error)] * times
@@ -142,8 +140,6 @@ class CrashDisk(OsFiles):
             for fd in list(self._inodes):
                 self._really_close(fd)
             self._is_off, self._off_at = False, None
-
-    # --- the calls
 
     def open(self, path: str, /, *, create: bool = False) -> int:
         with self._lock:
@@ -269,8 +265,6 @@ class CrashDisk(OsFiles):
             shutil.rmtree(path, ignore_errors=True)
             for name in [name for name in self._live if name == path or name.startswith(path + "/")]:
                 del self._live[name]
-
-    # --- inside
 
     def _enter(self, call: str, path: str, *, changes: bool = True) -> None:
         with self._lock:

@@ -58,8 +58,6 @@ class GroupClient:
         """Counts joins: what belongs to an earlier one is ignored."""
         self._is_rejoining = False
 
-    # --- what a test has it do
-
     def start(self) -> None:
         """Join for the first time."""
         self._join()
@@ -92,8 +90,6 @@ class GroupClient:
         if self.phase is Phase.STABLE:
             identity = self.member_id, self.instance_id, self.generation
             self._ask(lambda: self.world.commit(*identity), self._heard)
-
-    # --- joining
 
     def _join(self) -> None:
         self.phase = Phase.JOINING
@@ -161,8 +157,6 @@ class GroupClient:
         self.phase = Phase.STABLE
         self.owned = decode_assignment(answer.assignment)
 
-    # --- living
-
     def _heartbeat_later(self) -> None:
         life = self._life
         self._later(HEARTBEAT_MS, lambda: self._heartbeat(life))
@@ -215,8 +209,6 @@ class GroupClient:
     def _commit_and_join(self) -> None:
         self._commit()
         self._join()
-
-    # --- its network and its time
 
     def _send(self, request: Callable[[], object]) -> None:
         """What has been sent arrives, even if the process ends meanwhile."""

@@ -82,8 +82,6 @@ class GroupWorld:
         self._instances: dict[str, str] = {}
         self._owners: dict[tuple[int, int], str] = {}
 
-    # --- time
-
     def at(self, ms: int, event: Callable[[], None]) -> None:
         """Have something happen; what is due at once still comes after what is happening now."""
         self._count += 1
@@ -113,8 +111,6 @@ class GroupWorld:
         if self.group is not None and self.group.next_deadline_ms is not None:
             due.append(self.group.next_deadline_ms)
         return min(due, default=None)
-
-    # --- what members ask
 
     def join(self, request: JoinGroupRequest, version: int, new_id: str, answered: Answered) -> None:
         """As the broker's handler does it."""
@@ -195,8 +191,6 @@ class GroupWorld:
         self._take()
         return code
 
-    # --- the coordinator's restart
-
     def restart(self, stores_that_last: int) -> None:
         """The coordinator goes, and comes back with what had reached its disk: the first of what was on its way."""
         self.restarts += 1
@@ -221,8 +215,6 @@ class GroupWorld:
             self._fenced -= self._roster
         assert self._generation >= max(self.stable_generations, default=0), "a stable generation is forgotten"
         self._take()
-
-    # --- what the group does
 
     def _wait(self, request: JoinGroupRequest | SyncGroupRequest, answered: Answered) -> Waiting:
         waiting = Waiting(request, answered)

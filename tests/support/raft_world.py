@@ -128,8 +128,6 @@ class World:
         self.machines[node_id] = Machine(config, disk, patience)
         self.start(node_id)
 
-    # --- what a story does
-
     def core(self, node_id: int) -> RaftNode:
         core = self.machines[node_id].core
         assert core is not None, f"node {node_id} doesn't run"
@@ -201,8 +199,6 @@ class World:
         held, self.network = list(self.network), deque()
         self.is_held = False
         self.network.extend(reversed(held) if is_backwards else held)
-
-    # --- inside
 
     def _hand_out(self) -> None:
         for node_id, machine in self.machines.items():

@@ -82,8 +82,6 @@ class Node:
         self._peers = peers
         self.transport.set_peers(peers)
 
-    # --- the receiver
-
     def received(self, node_id: int, message: Message) -> None:
         self.messages.append((node_id, message))
 

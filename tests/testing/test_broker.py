@@ -169,7 +169,7 @@ def test_it_can_start_again_with_nothing_in_it() -> None:
     broker = Broker()
     with broker:
         produce(broker, "greetings", "hello")
-        with pytest.raises(RuntimeError, match="running already"):
+        with pytest.raises(RuntimeError, match="already running"):
             broker.start()
     with broker:
         assert broker.records("greetings") == []

@@ -81,4 +81,4 @@ def test_a_failure_shows_what_the_broker_had(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:xdist"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert "topics and records: order (1); groups: none" in done.stdout
-    assert "can't be asked what it has: this broker was killed" in done.stdout
+    assert ">: this broker was killed" in done.stdout

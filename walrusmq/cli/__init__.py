@@ -55,17 +55,17 @@ SECTIONS = {
         "put": Entry("walrusmq.cli.queue", "Append an entry to a topic."),
         "get": Entry("walrusmq.cli.queue", "Print the next entry of a topic."),
     },
-    "Look after a cluster": {
+    "Manage a cluster": {
         "nodes": Entry("walrusmq.cli.nodes", "Show the nodes of a cluster, and what they hold."),
-        "node": Entry("walrusmq.cli.node", "Drain a node, remove it, or recover one that has lost the others."),
+        "node": Entry("walrusmq.cli.node", "Drain a node, remove it, or recover one that has lost its cluster."),
         "state": Entry("walrusmq.cli.state", "Show the segments of a topic, and which node leads each."),
-        "rollover": Entry("walrusmq.cli.rollover", "Have other nodes lead the next segments of a topic."),
+        "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
     },
     "Set up": {
         "doctor": Entry("walrusmq.cli.doctor", "Check this machine and a cluster, and say what to fix."),
-        "bench": Entry("walrusmq.cli.bench", "Measure how fast a broker takes and gives records."),
+        "bench": Entry("walrusmq.cli.bench", "Measure a broker's throughput and latency."),
         "config": Entry("walrusmq.cli.config", "Show each setting, its value, and where the value came from."),
-        "completion": Entry("walrusmq.cli.completion", "Print what has a shell complete commands and options."),
+        "completion": Entry("walrusmq.cli.completion", "Print a shell completion script."),
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
@@ -107,7 +107,7 @@ class Commands(Group):
     "walrusmq",
     cls=Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": HELP_COLUMNS},
-    epilog="`walrusmq serve` needs no option: it listens on 127.0.0.1:9092 and keeps its data in ./walrus-data.",
+    epilog="`walrusmq serve` needs no options: it listens on 127.0.0.1:9092 and keeps its data in ./walrus-data.",
 )
 @click.version_option(__version__, "-V", "--version", message="walrusmq %(version)s", help="Show the version.")
 def commands() -> None:

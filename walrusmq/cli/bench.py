@@ -30,7 +30,7 @@ AT_ONCE = 1_000
 @json_option
 @bootstrap_option
 async def bench(records: int, size: int, as_json: bool, bootstrap: str) -> None:
-    """Measure how fast a broker takes and gives records.
+    """Measure a broker's throughput and latency.
 
     The records go to a topic of their own, which is deleted at the end. This command is a client in Python, so it
     measures itself too: a fast broker has to wait for it.

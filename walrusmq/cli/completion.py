@@ -18,7 +18,7 @@ EXAMPLES = """
 @command("completion", examples=EXAMPLES)
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print what has a shell complete commands and options."""
+    """Print a shell completion script."""
     complete = get_completion_class(shell)
     assert complete is not None
     click.echo(complete(commands, {}, PROGRAM, COMPLETION_VARIABLE).source())

@@ -50,16 +50,23 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 
 @command("consume", examples=EXAMPLES)
 @click.argument("topics", metavar="TOPIC...", nargs=-1, required=True)
-@click.option("-f", "--follow", is_flag=True, help="Go on with new records until Ctrl-C.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
 @click.option("-g", "--group", help="Read as a member of this consumer group, and commit what was printed.")
 @click.option("--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Such as {MOMENTS}.")
-@click.option("--last", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="N before the end.")
-@click.option("--offset", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="In each partition.")
-@click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read this partition alone.")
-@click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="A JSON object a line.")
 @click.option(
-    "--format", "template", cls=Option, section=OUTPUT, callback=_line, help=f"With {', '.join(FIELDS)} in braces."
+    "--last", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="The last N per partition."
+)
+@click.option("--offset", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="In each partition.")
+@click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
+@click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
+@click.option(
+    "--format",
+    "template",
+    cls=Option,
+    section=OUTPUT,
+    callback=_line,
+    help=f"A template. Put fields in braces: {', '.join(FIELDS)}.",
 )
 @bootstrap_option
 async def consume(
@@ -83,7 +90,7 @@ async def consume(
     from walrusmq.client.assignors import ASSIGNORS
 
     if group is not None and (partition is not None or last is not None or offset is not None or since is not None):
-        raise click.UsageError("a group goes on where it has stopped: `walrusmq groups reset` moves it")
+        raise click.UsageError("a group resumes from its committed offsets: `walrusmq groups reset` moves them")
     line = template or line or usual_line()
     # A member offers every assignor, so that one matches those of the other members.
     how: dict[str, Any] = {} if group is None else {"group": group, "assignors": tuple(ASSIGNORS)}

@@ -28,7 +28,7 @@ MAX_NODES = 9
 DEFAULT_FOLDER = "./walrus-dev"
 START_PATIENCE_S = 60.0
 STOP_PATIENCE_S = 15.0
-NODES_HELP = f"How many, from 1 to {MAX_NODES}. Default: {DEFAULT_NODES}."
+NODES_HELP = f"The number of nodes, from 1 to {MAX_NODES}. Default: {DEFAULT_NODES}."
 PORT_HELP = f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}."
 READY_HELP = "A file that exists while all nodes are ready, with their addresses as JSON."
 POLL_S = 0.02
@@ -106,7 +106,7 @@ class DevNode:
         if status < 0:
             return f"node {self.node_id} was killed by {signal.Signals(-status).name}"
         lines = self.log.read_text(errors="replace").splitlines()
-        return f"node {self.node_id} has ended: {lines[-1] if lines else f'see {self.log}'}"
+        return f"node {self.node_id} has exited: {lines[-1] if lines else f'see {self.log}'}"
 
     @property
     def was_removed(self) -> bool:
@@ -191,7 +191,7 @@ def _held(folder: Path) -> Iterator[None]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise Failed(f"the cluster in {folder} is running already; --data-dir starts another") from None
+            raise Failed(f"the cluster in {folder} is already running; --data-dir starts another") from None
         yield
     finally:
         os.close(descriptor)
@@ -213,12 +213,12 @@ def _watch(
                 addresses.forget(node.node_id)
                 facts = [each for each in facts if each["node_id"] != node.node_id]
                 _rewrite(ready_file, facts)
-                say(f"{end}; the others go on")
+                say(f"{end}; the others keep running")
                 continue
             if ready_file is not None:
                 ready_file.remove()
                 ready_file = None
-            say(f"{end}; the others go on. Start it again: {node.command}")
+            say(f"{end}; the others keep running. Start it again: {node.command}")
         time.sleep(POLL_S * 10)
 
 
@@ -240,7 +240,7 @@ def _nodes(folder: Path, count: int, addresses: DevAddresses, port: int | None) 
     taken = {int(address.rpartition(":")[2]) for each in present.values() for address in each.values()}
     chosen = present | dict(zip(new_ids, choose_ports(port, taken), strict=False))
     if len(chosen) < count:
-        raise NodeEnded(f"there aren't enough free ports for {count} nodes from {port or FIRST_PORT} on")
+        raise NodeEnded(f"there aren't enough free ports for {count} nodes starting at {port or FIRST_PORT}")
     return [DevNode(folder / f"node-{node_id}", node_id, chosen[node_id]) for node_id in sorted(chosen)]
 
 
@@ -258,7 +258,7 @@ def _start(nodes: list[DevNode], addresses: DevAddresses) -> list[dict[str, Any]
         try:
             facts.append(node.wait_ready())
         except NodeRemoved as removed:
-            say(f"{removed}; the others go on")
+            say(f"{removed}; the others keep running")
             addresses.forget(node.node_id)
             nodes.remove(node)
     for node in new:

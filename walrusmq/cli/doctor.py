@@ -90,7 +90,9 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
                 for finding in await _look_at(admin, node):
                     yield finding
     except ClientError as error:
-        yield Finding(Verdict.BAD, str(error), "`walrusmq serve` starts a broker, --bootstrap names another address")
+        yield Finding(
+            Verdict.BAD, str(error), "start a broker with `walrusmq serve`, or pass another address with --bootstrap"
+        )
 
 
 def file_limit(most: int) -> Finding:
@@ -104,7 +106,11 @@ def file_limit(most: int) -> Finding:
 def states(cluster: DescribeClusterResponse) -> list[Finding]:
     """Nodes that are down."""
     return [
-        Finding(Verdict.BAD, f"node {node.node_id} is {node.state}", "start it, or `walrusmq node remove` it for good")
+        Finding(
+            Verdict.BAD,
+            f"node {node.node_id} is {node.state}",
+            "start it, or remove it permanently with `walrusmq node remove`",
+        )
         for node in cluster.details
         if node.state not in UP
     ]
@@ -114,7 +120,7 @@ def versions(cluster: DescribeClusterResponse) -> Finding:
     """All nodes should run the same version."""
     found = {node.version for node in cluster.details if node.version}
     if not found:
-        return Finding(Verdict.GOOD, f"{count(len(cluster.details), 'broker')} of another kind than WalrusMQ")
+        return Finding(Verdict.GOOD, f"{count(len(cluster.details), 'broker')} (not WalrusMQ)")
     if len(found) > 1:
         listed = ", ".join(sorted(found))
         return Finding(Verdict.WARNING, f"nodes run different versions: {listed}", "update the older ones")
@@ -151,7 +157,7 @@ def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Fi
     if difference_ms <= MAX_CLOCK_DIFFERENCE_MS:
         return Finding(Verdict.GOOD, f"the clock of node {node_id} agrees with this machine's")
     what = f"the clock of node {node_id} is {difference_ms / 1000:.1f} s {'behind' if clock_ms < began_ms else 'ahead'}"
-    return Finding(Verdict.WARNING, what, "set the clocks by NTP, for example with chrony")
+    return Finding(Verdict.WARNING, what, "sync the clocks with NTP, for example using chrony")
 
 
 def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Finding:

@@ -50,13 +50,13 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, as_json: bool
         show_result(as_json, result, f"node {node_id} leads new partitions again")
         return
     while leaving := await _led_by(node_id, admin):
-        click.echo(f"node {node_id} hands over {len(leaving)} partition(s)", err=as_json)
+        click.echo(f"node {node_id} is handing over {len(leaving)} partition(s)", err=as_json)
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
                 raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")
     await _wait_for_offsets(node_id, admin)
     show_result(
-        as_json, result, f"node {node_id} leads nothing: it can stop. It takes part again when it has restarted."
+        as_json, result, f"node {node_id} leads nothing: it can stop. It leads partitions again after a restart."
     )
 
 

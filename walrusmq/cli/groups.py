@@ -101,12 +101,12 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
     try:
         return parse_moment(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is neither earliest, latest, an offset nor a time like 10m") from None
+        raise click.BadParameter(f"{text!r} isn't earliest, latest, an offset or a time like 10m") from None
 
 
 @groups.command("reset")
 @click.argument("name", metavar="GROUP")
-@click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Default: all that the group has read.")
+@click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Default: all of the group's topics.")
 @click.option("--to", required=True, callback=_moment, help="earliest, latest, an offset, or a time such as 10m.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
 @json_option

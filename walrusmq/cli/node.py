@@ -36,7 +36,7 @@ node_id = click.argument("node_id", type=int, metavar="ID")
 
 @click.group("node", cls=Group)
 def node() -> None:
-    """Drain a node, remove it, or recover one that has lost the others.
+    """Drain a node, remove it, or recover one that has lost its cluster.
 
     `walrusmq nodes` shows the nodes with their ids.
     """
@@ -75,7 +75,7 @@ async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
         async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
             await _remove(node_id, admin, as_json=as_json)
     except asyncio.CancelledError:  # by Ctrl-C
-        click.echo(f"\nnode {node_id} stays in the cluster. What it has handed on by now stays where it is.", err=True)
+        click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
     show_result(
         as_json, {"node_id": node_id, "removed": True}, f"node {node_id} is removed. You can delete its data folder."
@@ -83,7 +83,7 @@ async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
 
 
 @node.command("recover")
-@click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that never come back.")
+@click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
 @click.option("--yes", is_flag=True, help="Don't ask.")

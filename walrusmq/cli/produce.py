@@ -48,17 +48,17 @@ class Sent(NamedTuple):
 def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Headers:
     pairs = [text.partition("=") for text in texts]
     if wrong := [name for name, equals, _ in pairs if not equals]:
-        raise click.BadParameter(f"{wrong[0]!r} isn't like name=value")
+        raise click.BadParameter(f"{wrong[0]!r} should look like name=value")
     return tuple((name, value.encode()) for name, _, value in pairs)
 
 
 @command("produce", examples=EXAMPLES)
 @click.argument("topic")
 @click.argument("values", metavar="[VALUE]...", nargs=-1)
-@click.option("-k", "--key", help="The key of all records.")
-@click.option("-K", "--key-separator", metavar="TEXT", help="Each line is a key, this text, and a value.")
+@click.option("-k", "--key", help="The key for every record.")
+@click.option("-K", "--key-separator", metavar="TEXT", help="Split each line into key and value at this text.")
 @click.option("-H", "--header", "headers", multiple=True, callback=_headers, metavar="NAME=VALUE", help="A header.")
-@click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: by the key, or any.")
+@click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: chosen by key.")
 @click.option("--file", type=click.File("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read the lines of `consume --json`, and print JSON.")
@@ -102,7 +102,7 @@ async def produce(
                 await deliveries.send(Sent(encoded_key, value, headers))
         else:
             if sys.stdin.isatty():
-                click.echo("Each line becomes a record. Ctrl-D ends.", err=True)
+                click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
             with contextlib.closing(InputProgress()) as progress:
                 async for chunk in input_chunks(sys.stdin.fileno()):
                     for sent in lines.take(chunk):
@@ -207,7 +207,7 @@ class LineReader:
         key, found, value = line.partition(self._separator)
         if not found:
             separator = os.fsdecode(self._separator)
-            raise Failed(f"line {self.count} has no {separator!r} after a key. The lines before it are sent.")
+            raise Failed(f"line {self.count} has no {separator!r} after a key. The lines before it were sent.")
         return Sent(key, value, self._headers)
 
     def _from_json(self, line: bytes) -> Sent:

@@ -87,7 +87,7 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
         try:
             await asyncio.wait_for(has_turn.wait(), TURN_TIMEOUT_S)
         except TimeoutError:
-            raise Failed(f"other readers have had {topic} for {TURN_TIMEOUT_S:.0f} s: try again") from None
+            raise Failed(f"other readers have held {topic} for {TURN_TIMEOUT_S:.0f} s: try again") from None
         async for record in consumer.read(until="end"):
             await consumer.commit()
             sys.stdout.buffer.write(line(record) + b"\n")

@@ -35,9 +35,9 @@ def recover(
 
 def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, as_json: bool) -> int:
     click.echo(
-        f"Node {member.node_id} of cluster {member.cluster_id}. Voters: {_listed(member.members.voters) or 'itself'};"
-        f" learners: {_listed(member.members.learners) or 'none'}.\n"
-        f"Its metadata go up to term {member.last_term}, entry {member.last_index}.",
+        f"Node {member.node_id} of cluster {member.cluster_id}. Voters: {_listed(member.members.voters) or 'itself'}; "
+        f"learners: {_listed(member.members.learners) or 'none'}.\nIts metadata goes up to term {member.last_term}, "
+        f"entry {member.last_index}.",
         err=as_json,
     )
     result = {
@@ -50,7 +50,7 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
         "recovered": lost is not None,
     }
     if lost is None:
-        show_result(as_json, result, "To go on without nodes that never come back, name them: --lost 2,3")
+        show_result(as_json, result, "To continue without nodes that are permanently lost, name them: --lost 2,3")
         return 0
     loss = member.without(lost)
     click.echo(_warnings(member, loss), err=as_json)
@@ -58,7 +58,7 @@ def _recover(member: StoppedMember, lost: Sequence[int] | None, is_sure: bool, a
         click.echo("Nothing was changed.")
         return FAILED
     member.recover(loss)
-    show_result(as_json, result, f"Node {member.node_id} decides alone from now on. Start it with `walrusmq serve`.")
+    show_result(as_json, result, f"Node {member.node_id} is now the only voter. Start it with `walrusmq serve`.")
     return 0
 
 
@@ -67,22 +67,20 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
         "",
         "This is the last resort, for nodes that are lost for good. It can't be undone: copy the data folder first.",
         "",
-        f"- Never start the lost nodes ({_listed(loss.lost)}) with their data folders again. Where enough of them run,",
-        "  they go on as a second cluster, and clients write to both.",
-        "- What the lost nodes had decided and this one hasn't heard of is gone: new topics, settings, deletions.",
+        f"- Never start the lost nodes ({_listed(loss.lost)}) with their data folders again. If enough of them run,",
+        "  they form a second cluster, and clients write to both.",
+        "- Changes that never reached this node are lost: new topics, settings, deletions.",
         "  Run this command on each node that is left, without --lost. Recover the one with the highest term; if terms",
         "  are the same, the one with the highest entry.",
     ]
     if loss.kept:
-        lines.append(
-            f"- The other nodes that are left ({_listed(loss.kept)}) rejoin by themselves. Don't recover them."
-        )
+        lines.append(f"- The other remaining nodes ({_listed(loss.kept)}) rejoin by themselves. Don't recover them.")
     if loss.stranded:
         topics = [f"{name} ({count})" for name, count in sorted(loss.stranded.items())]
         total = loss.stranded.total()
         more = f" and {len(topics) - MAX_TOPICS_SHOWN} more topics" if len(topics) > MAX_TOPICS_SHOWN else ""
         lines += [
-            f"- {total} partition(s) lose records, since lost nodes alone had them. Consumers read on behind the gap:",
+            f"- {total} partition(s) lose records that only the lost nodes had. Consumers skip the gap:",
             f"  {', '.join(topics[:MAX_TOPICS_SHOWN])}{more}.",
         ]
     return "\n".join([*lines, ""])

@@ -32,11 +32,11 @@ PARTITIONS_AT_ONCE = 100
 @command("rollover")
 @click.argument("topic")
 @click.option("--partition", type=int, metavar="N", help="This partition alone.")
-@click.option("--to", type=int, metavar="ID", help="The node that is to lead the next segments.")
+@click.option("--to", type=int, metavar="ID", help="The node that should lead the next segments.")
 @json_option
 @bootstrap_option
 async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: str) -> int:
-    """Have other nodes lead the next segments of a topic.
+    """Start a topic's next segments on other nodes.
 
     This seals the open segment of each partition. The next one opens on the next node, or on the same one if the topic
     has walrus.rotation=off, is compacted or internal. Clients notice nothing.

@@ -27,7 +27,7 @@ VERSION = 0
 @command("state")
 @click.argument("topic")
 @click.option("--partition", type=int, default=0, metavar="N", help="Default: 0.")
-@click.option("--all", "all_partitions", is_flag=True, help="All partitions, by their number.")
+@click.option("--all", "all_partitions", is_flag=True, help="Show all partitions, keyed by number.")
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
 async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
@@ -45,7 +45,7 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str
     elif partition in states:
         click.echo(json.dumps(states[partition]))
     else:
-        raise Failed(f"topic {topic} has {len(states)} partitions, from 0 on")
+        raise Failed(f"topic {topic} has {len(states)} partitions, numbered from 0")
 
 
 async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartitionsResponsePartition]:
@@ -59,7 +59,7 @@ async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartition
             known = described.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             raise Failed(ErrorCode(described.error_code).name if known else f"there is no topic {topic}")
         if not all(each.segments for each in described.partitions):
-            raise Failed("the broker doesn't tell of segments: is it a WalrusMQ?")
+            raise Failed("the broker doesn't report segments: this command needs WalrusMQ")
         found += described.partitions
         if response.next_cursor is None:
             return found

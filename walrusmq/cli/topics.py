@@ -26,7 +26,7 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
     for text in texts:
         name, equals, value = text.partition("=")
         if not equals:
-            raise click.BadParameter(f"{text!r} isn't like retention.ms=3600000")
+            raise click.BadParameter(f"{text!r} should look like retention.ms=3600000")
         configs[name] = value
     return configs
 
@@ -34,7 +34,7 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
 def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
     """Pass the command ``config``, a dict."""
     return click.option(
-        "-c", "--config", multiple=True, callback=_configs, metavar="NAME=VALUE", help="A setting of the topic."
+        "-c", "--config", multiple=True, callback=_configs, metavar="NAME=VALUE", help="A topic setting."
     )(function)
 
 
@@ -133,7 +133,7 @@ async def existing(admin: Admin, name: str) -> TopicDescription:
         return (await admin.describe_topics(name))[0]
     except BrokerError as error:
         if error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            raise Failed(f"there is no topic {name}: `walrusmq topics list` shows all") from None
+            raise Failed(f"there is no topic {name}: `walrusmq topics list` shows them") from None
         raise
 
 

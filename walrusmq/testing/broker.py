@@ -94,8 +94,6 @@ class Broker(Contents):
     def __repr__(self) -> str:
         return f"<Broker {self._addresses.get('listen', 'that is not running')}>"
 
-    # --- its life
-
     def start(self) -> None:
         """Start it, and return once clients can connect.
 
@@ -162,8 +160,6 @@ class Broker(Contents):
 
         self._ask(forget)
 
-    # --- what clients need
-
     @property
     def bootstrap_servers(self) -> str:
         """The address that clients take: ``127.0.0.1:41234``."""
@@ -190,8 +186,6 @@ class Broker(Contents):
         named = {config.replace("_", "."): str(value) for config, value in configs.items()}
         self._ask(lambda node: create_topic(node, name, partitions, named))
 
-    # --- a look inside
-
     def records(self, topic: str) -> list[Record]:
         """What consumers of a topic can read now, by partition and offset. Empty if there is no such topic."""
         return self._ask(lambda node: records_of(node, topic))
@@ -206,8 +200,6 @@ class Broker(Contents):
 
     def _spans(self) -> dict[TopicPartition, Span]:
         return self._ask(spans_of)
-
-    # --- faults
 
     def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
         """Refuse the next requests of a kind with one of Kafka's errors, and do nothing of what they ask for.
@@ -243,8 +235,6 @@ class Broker(Contents):
         """Have all members of a consumer group join again. Raises LookupError if there is no such group."""
         self._ask(lambda node: rebalance(node, group))
 
-    # --- what else takes minutes or days
-
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""
         self._ask(lambda node: upkeep.roll_over(node, topic))
@@ -256,8 +246,6 @@ class Broker(Contents):
     def apply_retention(self) -> None:
         """Remove the records that are older than their topic keeps them, or more than it keeps."""
         self._ask(upkeep.apply_retention)
-
-    # --- inside
 
     def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Have a coroutine run where the broker runs, and wait for what it gives."""
@@ -291,7 +279,7 @@ class Broker(Contents):
 
     def _start(self) -> Future[None]:
         if self._thread is not None:
-            raise RuntimeError("this broker is running already")
+            raise RuntimeError("this broker is already running")
         self._folder = tempfile.TemporaryDirectory(prefix="walrusmq-")
         self._thread = LoopThread("walrusmq-broker")
         self._thread.start()
@@ -302,7 +290,7 @@ class Broker(Contents):
         settings = Settings.load({**self._settings, **self._addresses, "data.dir": folder})
         node = Node(settings, files=self._disk, clock=self.clock, new_route=self._plan.new_route)
         await node.start()
-        assert node.internal_address is not None, "a node that has started listens to others"
+        assert node.internal_address is not None, "a running node has an internal listener"
         self._addresses = {
             "listen": "{}:{}".format(*node.listen_address),
             "internal.listen": "{}:{}".format(*node.internal_address),

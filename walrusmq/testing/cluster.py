@@ -70,7 +70,7 @@ class Cluster(OverTheWire):
     def start(self) -> None:
         """Start all nodes, and return once any one of them may fail."""
         if self.brokers:
-            raise RuntimeError("this cluster is running already")
+            raise RuntimeError("this cluster is already running")
         with ExitStack() as stack:
             first = Broker(port=self._ports[0], **self._settings)
             first.start()

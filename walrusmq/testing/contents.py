@@ -168,7 +168,7 @@ class Contents(ABC):
                 error, last = raised, f"{type(raised).__name__}: {raised}"
             if steady_s() > ends_s:
                 raise AssertionError(
-                    f"the last try after {timeout:g} s gave {last}; {self.summary()}{_advice()}"
+                    f"still waiting after {timeout:g} s: the condition gave {last}; {self.summary()}{_advice()}"
                 ) from error
             time.sleep(LOOK_AGAIN_S)
 
@@ -193,4 +193,4 @@ def _advice() -> str:
         asyncio.get_running_loop()
     except RuntimeError:
         return ""
-    return "; the event loop stood still meanwhile: in a coroutine, wait with asyncio.to_thread"
+    return "; this wait blocked the event loop: in a coroutine, wait with asyncio.to_thread"

@@ -35,7 +35,7 @@ class Fault:
 
     def __init__(self, text: str, api_key: int, times: int | None, effect: Effect) -> None:
         if times is not None and times < 1:
-            raise ValueError(f"a fault happens once or more often, not {times} times")
+            raise ValueError(f"times must be at least 1, not {times}")
         self._text = text
         self.api_key = api_key
         self.times = times

@@ -98,6 +98,6 @@ def test_what_cannot_be_recovered_or_need_not_be_is_left_alone(tmp_path: Path) -
     assert not (tmp_path / "none").exists()
     asyncio.run(scenario())
     member = StoppedMember(str(tmp_path / "1"))
-    with pytest.raises(NotRecoverable, match="needs no other node to decide"):
+    with pytest.raises(NotRecoverable, match="is a majority by itself"):
         member.without([2])
     member.close()

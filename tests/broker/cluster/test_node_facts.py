@@ -65,9 +65,9 @@ def test_a_controller_that_doesnt_answer_is_told_of(tmp_path: Path, monkeypatch:
             monkeypatch.setattr(others(two).peers, "request", cut_off)
             told = await described(two)
             assert told.problems == [
-                "node 1 doesn't tell of itself: cut off",
-                "node 3 doesn't tell of itself: cut off",
-                "the controller, node 1, doesn't answer: when it heard of the nodes isn't known",
+                "node 1 didn't report its status: cut off",
+                "node 3 didn't report its status: cut off",
+                "the controller, node 1, doesn't answer: heartbeat times are unknown",
             ]
             assert [each.session_age_ms for each in told.nodes] == [-1] * 3
             assert [each.state for each in told.nodes] == ["silent", "live", "silent"]

@@ -37,7 +37,7 @@ def test_the_id_of_a_removed_node_isnt_taken_by_wish_either(tmp_path: Path) -> N
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, _, _):
             assert await one.cluster.remove_node(3) == DONE
-            with pytest.raises(JoinRefused, match="node id 3 was that of a node that has been removed"):
+            with pytest.raises(JoinRefused, match="node id 3 belonged to a node that has been removed"):
                 async with running_node(tmp_path / "new", join=at(one), node_id=3):
                     raise AssertionError("it has joined")
 

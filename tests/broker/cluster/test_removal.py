@@ -37,8 +37,8 @@ def test_a_learner_goes_though_others_are_silent_and_before_it_has_registered() 
     ("node_id", "configuration", "reached", "error", "told"),
     [
         (9, members(1, 2, 3), {1, 2, 3}, NodeNotRegistered, "there is no node 9: the cluster has 1, 2, 3"),
-        (1, members(1), {1}, LastVoter, "node 1 is the only one that votes"),
-        (1, members(1, learners=(2,)), {1}, LastVoter, "the only one"),
+        (1, members(1), {1}, LastVoter, "node 1 is the only voter"),
+        (1, members(1, learners=(2,)), {1}, LastVoter, "the only voter"),
         (3, members(1, 2, 3), {1, 3}, NoMajorityLeft, r"2 node\(s\) would vote, and 1 of them can't be reached \(2\)"),
         (5, members(1, 2, 3, 4, 5), {1, 2, 5}, NoMajorityLeft, r"\(3, 4\)"),
     ],
@@ -55,18 +55,18 @@ def test_two_that_are_asked_for_one_after_the_other_dont_leave_nobody() -> None:
     applied = Applied(register(1), register(2), UnregisterNode(node_id=2, incarnation=2))
     with pytest.raises(LastVoter):
         check_removable(1, applied.image, members(1, 2), {1, 2})
-    with pytest.raises(NodeNotRegistered, match="removed already"):
+    with pytest.raises(NodeNotRegistered, match="already been removed"):
         check_removable(2, applied.image, members(1, 2), {1, 2})
 
 
 def test_what_would_be_lost_is_named_whether_the_node_lives_or_not() -> None:
     applied = Applied(register(1), register(2), create(1, 3, assigned=(2,)), create(2, assigned=(1,)))
     applied.apply(EndSession(node_id=2, incarnation=2))
-    with pytest.raises(NodeInUse, match=r"holds 3 partition\(s\).*topic-1-0, topic-1-1, topic-1-2\. What is in them"):
+    with pytest.raises(NodeInUse, match=r"only copy of 3 .*topic-1-0, topic-1-1, topic-1-2\. Their records"):
         check_removable(2, applied.image, members(1, 2, 3), {1, 3})
 
 
 def test_a_long_list_is_cut() -> None:
     applied = Applied(register(1), register(2), create(1, MAX_LISTED_PARTITIONS + 2, assigned=(2,)))
-    with pytest.raises(NodeInUse, match=r"holds 12 partition.* and 2 more\. "):
+    with pytest.raises(NodeInUse, match=r"only copy of 12 partition.* and 2 more\. "):
         check_removable(2, applied.image, members(1, 2, 3), {1, 3})

@@ -110,8 +110,8 @@ def test_a_node_that_was_never_there_is_removed_once(tmp_path: Path) -> None:
             assert (await node.cluster.remove_node(5)).code == ErrorCode.BROKER_ID_NOT_REGISTERED
             await node.proposer.propose(UnregisterNode(node_id=5, incarnation=NEVER_REGISTERED))
             outcome = await node.cluster.remove_node(5)
-            assert outcome == Outcome(ErrorCode.BROKER_ID_NOT_REGISTERED, "node 5 has been removed already")
-            assert (await node.cluster.remove_node(1)).message.startswith("node 1 is the only one that votes")
+            assert outcome == Outcome(ErrorCode.BROKER_ID_NOT_REGISTERED, "node 5 has already been removed")
+            assert (await node.cluster.remove_node(1)).message.startswith("node 1 is the only voter")
 
     asyncio.run(scenario())
 
@@ -212,7 +212,7 @@ def test_the_next_controller_is_asked_where_one_dies(
 
 
 @pytest.mark.parametrize(
-    ("always", "told"), [(NOT_NOW, "no controller"), (LOST, "whether node 9 was removed isn't known")]
+    ("always", "told"), [(NOT_NOW, "no controller"), (LOST, "node 9 may or may not have been removed")]
 )
 def test_it_is_given_up_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, always: Outcome, told: str) -> None:
     async def ask(self: Removal, node_id: int) -> Outcome:

@@ -27,9 +27,6 @@ def watch_of(*nodes: int, elected_s: float = 0.0) -> SessionWatch:
     return watch
 
 
-# --- a node's own view
-
-
 def test_a_session_begins_with_the_first_answer_and_counts_from_the_sending() -> None:
     session = registered_session()
     assert not session.is_valid(0.0)
@@ -70,9 +67,6 @@ def test_the_end_of_an_incarnation_ends_its_session_alone() -> None:
     assert session.is_valid(1.1)
     assert session.ended(INCARNATION)
     assert not session.is_valid(1.1)
-
-
-# --- the controller's
 
 
 def test_a_heartbeat_is_answered_by_a_round_that_began_after_it_came() -> None:
@@ -213,9 +207,6 @@ def test_no_session_outlives_what_the_controllers_believe(
         if dead:
             assert not session.is_valid(at * rate)
             return
-
-
-# --- who was heard when
 
 
 def test_when_a_node_was_heard_stays_known_after_it_was_given_up_and_until_it_is_removed() -> None:

@@ -81,7 +81,7 @@ def test_a_stranger_may_ask_to_join_and_for_nothing_else(tmp_path: Path) -> None
                 await answer(dialer, RemoveNodeRequest(node_id=node.node_id), RemoveNodeResponse),
             ]
             assert [each.error_code for each in asked] == [ErrorCode.INVALID_REQUEST] * 3
-            assert {each.error_message for each in asked} == {f"node {STRANGER} is no member of the cluster"}
+            assert {each.error_message for each in asked} == {f"node {STRANGER} isn't a member of the cluster"}
             assert not node.image.topics
 
     asyncio.run(scenario())

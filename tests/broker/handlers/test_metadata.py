@@ -125,9 +125,6 @@ def test_a_partition_whose_leader_is_gone_has_none() -> None:
     assert partition.offline_replicas == [1]
 
 
-# --- ids
-
-
 @pytest.mark.parametrize("version", [12, 13])
 def test_topics_are_found_by_id(version: int) -> None:
     node = with_topics("a", "b")
@@ -163,9 +160,6 @@ def test_neither_name_nor_id_is_answered_as_kafka_does(version: int) -> None:
     assert response.error_code == (-1 if version >= 13 else 0)
 
 
-# --- authorized operations
-
-
 def test_operations_are_told_only_when_asked_for() -> None:
     node = with_topics("a")
     silent = ask(by_name("a", "none", allow_auto_topic_creation=False), node, 8)
@@ -186,9 +180,6 @@ def test_an_unknown_id_has_no_operations() -> None:
     request = by_id(NOBODY)
     request.include_topic_authorized_operations = True
     assert ask(request, FakeNode()).topics[0].topic_authorized_operations == NO_OPERATIONS
-
-
-# --- creation on demand
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
@@ -278,9 +269,6 @@ def test_answers_follow_the_image() -> None:
     assert codes(ask(everything, node)) == {"a": 0}
     node.apply(CreateTopic(topic_id=NOBODY, name="b", partitions=[NewPartition(assigned=[1])]))
     assert codes(ask(everything, node)) == {"a": 0, "b": 0}
-
-
-# --- answers for many
 
 
 def outcome(request: MetadataRequest, node: FakeNode, version: int = 12, **connection: Any) -> Any:

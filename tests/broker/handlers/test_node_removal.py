@@ -40,20 +40,20 @@ def test_the_last_node_stays(tmp_path: Path) -> None:
     code, message = asked(tmp_path, UnregisterBrokerRequest(broker_id=1))
     assert (code, message) == (
         ErrorCode.POLICY_VIOLATION,
-        "node 1 is the only one that votes: without it there is no cluster",
+        "node 1 is the only voter: without it there is no cluster",
     )
 
 
 @pytest.mark.parametrize(
     ("request_", "code", "told"),
     [
-        (RemoveRaftVoterRequest(cluster_id=None, voter_id=77), ErrorCode.VOTER_NOT_FOUND, "they are 1, all with"),
+        (RemoveRaftVoterRequest(cluster_id=None, voter_id=77), ErrorCode.VOTER_NOT_FOUND, "voters are 1, all"),
         (
             RemoveRaftVoterRequest(cluster_id=None, voter_id=1, voter_directory_id=b"\1" * 16),
             ErrorCode.VOTER_NOT_FOUND,
-            "the directory id of zeros",
+            "an all-zero directory id",
         ),
-        (RemoveRaftVoterRequest(cluster_id=None, voter_id=1), ErrorCode.VOTER_NOT_FOUND, "the only one that votes"),
+        (RemoveRaftVoterRequest(cluster_id=None, voter_id=1), ErrorCode.VOTER_NOT_FOUND, "the only voter"),
         (
             RemoveRaftVoterRequest(cluster_id="another", voter_id=1),
             ErrorCode.INCONSISTENT_CLUSTER_ID,

@@ -88,9 +88,6 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     return gate
 
 
-# --- compression.type
-
-
 @pytest.mark.parametrize("target", ["gzip", "snappy", "lz4", "zstd", "uncompressed"])
 def test_a_topics_codec_takes_the_place_of_the_producers(tmp_path: Path, target: str) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
@@ -282,9 +279,6 @@ def test_the_size_limit_holds_for_what_is_stored_too(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-# --- cleanup.policy
-
-
 @pytest.mark.parametrize("version", VERSIONS_WITH_NAMES)
 def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, version: int) -> None:
     """Error 87, and from version 8 on the places of the records."""
@@ -390,9 +384,6 @@ def test_each_partition_of_a_request_has_its_own_answer(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-# --- timestamps
-
-
 @pytest.mark.parametrize("version", [7, 8, 12])
 def test_records_with_timestamps_out_of_range_are_named(tmp_path: Path, version: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
@@ -418,9 +409,6 @@ def test_timestamps_and_keys_are_named_together(tmp_path: Path) -> None:
         assert [error.batch_index for error in part.record_errors] == [0, 1]
 
     on_a_node(tmp_path, scenario)
-
-
-# --- the broker's own topics
 
 
 def test_clients_do_not_produce_to_the_topics_of_the_broker(tmp_path: Path) -> None:

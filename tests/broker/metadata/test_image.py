@@ -154,7 +154,7 @@ def test_partitions_are_added_once_however_often_they_are_proposed() -> None:
     topic = applied.apply(command)
     assert len(topic.partitions) == 3
     assert applied.image.partition_count == 3
-    refused(applied, command, InvalidPartitions, "has 3 partitions by now, not 1")
+    refused(applied, command, InvalidPartitions, "has 3 partitions now, not 1")
     refused(applied, CreatePartitions(topic_id=topic_id(9)), UnknownTopicId)
 
 
@@ -253,7 +253,7 @@ def test_a_rollover_needs_known_nodes() -> None:
     refused(applied, roll(image, next_members=[1, 2]), InvalidReplicaAssignment, "aren't registered")
     refused(applied, roll(image, next_members=[]), InvalidReplicaAssignment, "at least one")
     applied.apply(register(2))
-    refused(applied, roll(image, next_leader=2), InvalidReplicaAssignment, "the next leader 2 is none of")
+    refused(applied, roll(image, next_leader=2), InvalidReplicaAssignment, "the next leader 2 isn't one of")
 
 
 def test_a_rollover_of_what_isnt_there_is_refused() -> None:
@@ -390,7 +390,7 @@ def test_a_node_stops_where_the_cluster_is_at_a_feature_level_that_it_does_not_k
 
 def test_the_feature_level_only_rises_to_what_every_node_knows() -> None:
     applied = Applied(register(1, highest_feature_level=3), register(2, highest_feature_level=2))
-    refused(applied, SetFeatureLevel(level=3), FeatureLevelRefused, "the nodes know levels up to 2")
+    refused(applied, SetFeatureLevel(level=3), FeatureLevelRefused, "the nodes support levels up to 2")
     applied.apply(SetFeatureLevel(level=2))
     assert applied.image.feature_level == 2
     refused(applied, SetFeatureLevel(level=1), FeatureLevelRefused)
@@ -424,7 +424,7 @@ def test_a_sealed_segment_moves_once_and_to_a_node_that_has_run_since_it_got_the
     refused(applied, move(applied.image, 2, source=2, target=3), StaleMove, "segment 2 is gone")
     assert applied.apply(move(applied.image, 1, source=1, target=3)).members == (3,)
     refused(applied, move(applied.image, 1, source=1, target=3), StaleMove)
-    refused(applied, compact(1), StaleCompaction, "isn't on the leader")
+    refused(applied, compact(1), StaleCompaction, "no longer on the leader")
     applied.apply(UnregisterNode(node_id=1, incarnation=1))
     applied.image.check()
 
@@ -502,7 +502,7 @@ def test_a_subscriber_that_fails_is_reported_and_the_command_has_taken_effect(ca
         topic = applied.apply(create(1))
     assert applied.image.topics[topic_id(1)] is topic
     assert told == [2]
-    assert "following command 2 (CreateTopic) failed on this node" in caplog.text
+    assert "applying command 2 (CreateTopic) failed on this node" in caplog.text
 
 
 def test_an_entry_of_the_metadata_log_is_applied_as_its_command() -> None:

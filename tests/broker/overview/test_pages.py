@@ -78,7 +78,7 @@ async def test_more_viewers_than_allowed_are_told_so(tmp_path: Path) -> None:
             await events.next()
         status, _, body = await get(node, "/live")
         assert status == 503
-        assert f"{MAX_VIEWERS} pages are open already" in body
+        assert f"{MAX_VIEWERS} pages are already open" in body
         assert (await get(node, "/healthz"))[0] == 200
 
 

@@ -351,7 +351,7 @@ def test_a_partition_that_cannot_be_compacted_is_told_of_and_the_others_go_on(
             counted = dict(node.metrics.read())
             assert counted[COMPACTION_FAILURES] == {(): 1}
             assert counted[COMPACTIONS] == {(): 1}
-        assert "bad-0 can't be compacted, the next try is in 60 s: 1 bytes are missing" in caplog.text
+        assert "bad-0 can't be compacted, retrying in 60 s: 1 bytes are missing" in caplog.text
         assert "Traceback" not in caplog.text
 
     with caplog.at_level(logging.ERROR):
@@ -381,7 +381,7 @@ def test_what_fails_while_a_segment_is_written_is_told_and_the_others_go_on(
             await becomes(wire, [(1, "k", "x")])
             await until(lambda: node.metrics.compaction_failures == 1)
             assert [offset for offset, _, _ in await contents(wire, "bad")] == [0, 1]
-        assert f"bad-0 can't be compacted, the next try is in 60 s: {fault}" in caplog.text
+        assert f"bad-0 can't be compacted, retrying in 60 s: {fault}" in caplog.text
         assert ("Traceback" in caplog.text) is isinstance(fault, RuntimeError)
 
     with caplog.at_level(logging.ERROR):
@@ -409,7 +409,7 @@ def test_a_defect_in_one_look_doesnt_end_the_cleaner(
             await compacted(node)
         (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
         assert record.exc_info
-        assert "a round of the cleaner failed" in record.getMessage()
+        assert "a compaction round failed" in record.getMessage()
 
     asyncio.run(scenario())
 

@@ -54,7 +54,7 @@ def test_segments_that_were_sealed_since_are_there_again(
             node.image.check()
 
     asyncio.run(scenario())
-    assert "the metadata was older than the files of t-0: segments recorded as they are: 3" in caplog.text
+    assert "the metadata was older than the files of t-0: recorded 3 segment(s)" in caplog.text
 
 
 def test_a_segment_that_was_compacted_since_is_read_as_it_is(tmp_path: Path) -> None:

@@ -89,7 +89,7 @@ def test_while_a_holder_is_down_the_partition_waits_and_nothing_is_lost(
             await three.stop()
             await until(lambda: not one.image.is_live(3))
             await compact(one)
-            await until(lambda: "can't be compacted before node 3 is back" in caplog.text)
+            await until(lambda: "can't be compacted until node 3 is back" in caplog.text)
             await until(lambda: holders(one) == {1, 3})
             assert one.metrics.compactions == 0
             assert one.internal_address is not None
@@ -100,7 +100,7 @@ def test_while_a_holder_is_down_the_partition_waits_and_nothing_is_lost(
                 assert await read(one) == kept(before)
 
     asyncio.run(scenario())
-    assert caplog.text.count("can't be compacted before") == 1
+    assert caplog.text.count("can't be compacted until") == 1
 
 
 def test_a_segment_that_two_want_to_send_is_sent_once(tmp_path: Path) -> None:

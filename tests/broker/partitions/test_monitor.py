@@ -239,7 +239,7 @@ def test_a_defect_in_one_round_doesnt_end_the_loop(
             await put(wire, 2)
             await until(lambda: sealed_of(node, "t"))
         (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
-        assert "monitor" in record.getMessage()
+        assert "a segment check failed" in record.getMessage()
 
     asyncio.run(scenario())
 

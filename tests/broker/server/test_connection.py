@@ -119,7 +119,7 @@ def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_
         (struct.pack(">i", 0), "0 bytes"),
         (struct.pack(">ihhih", 10, 999, 0, 1, -1), "999"),
         (struct.pack(">ihhihx", 11, 3, 999, 1, -1), "v999"),
-        (struct.pack(">ihhih", 10, 0, 1, 1, -1), "Produce v1 isn't served here, v3 to v13 are: update the client"),
+        (struct.pack(">ihhih", 10, 0, 1, 1, -1), "Produce v1 isn't served here, only v3 to v13: update the client"),
     ],
 )
 def test_what_is_no_request_closes_its_connection_with_one_line(
@@ -200,7 +200,7 @@ def test_a_request_that_is_begun_and_not_finished_is_dropped_in_time(
             dripping = asyncio.create_task(drip())
             assert await slow.is_closed_by_peer()
             dripping.cancel()
-            assert any("not finished" in line for line in warnings(caplog))
+            assert any("still incomplete" in line for line in warnings(caplog))
 
     asyncio.run(scenario())
 

@@ -205,7 +205,7 @@ def test_a_client_that_doesnt_read_its_answers_is_dropped_in_time(
             await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
             clock.seconds += 1
             await until(lambda: not node.listener.connections)
-            assert "it doesn't read its answers" in warnings(caplog)[0]
+            assert "it doesn't read its responses" in warnings(caplog)[0]
 
     asyncio.run(scenario())
 
@@ -254,7 +254,7 @@ def test_unread_answers_above_the_limit_cost_those_who_asked_the_longest_ago(
                 port = f":{client.getsockname()[1]}"
                 await until(lambda port=port: any(each.peer.endswith(port) for each in node.listener.connections))  # type: ignore[misc]
                 await asyncio.sleep(0.01)
-            await until(lambda: any("unread answers" in line for line in warnings(caplog)))
+            await until(lambda: any("unread responses" in line for line in warnings(caplog)))
 
             def unsent_bytes() -> int:
                 return sum(each.outgoing.unsent_bytes for each in node.listener.connections if each.outgoing.is_sending)

@@ -44,8 +44,8 @@ def test_a_node_starts_with_a_setting_without_effect(name: str) -> None:
     [
         ("ssl.keystore.location", "/etc/keys", "must be left out \\(there is no encryption"),
         ("authorizer.class.name", "org.example.Authorizer", "must be empty \\(there is no encryption"),
-        ("controller.quorum.voters", "1@a:9093", "the setting join"),
-        ("offsets.topic.replication.factor", "3", "must be 1 \\(partitions have no copies yet"),
+        ("controller.quorum.voters", "1@a:9093", "the join setting"),
+        ("offsets.topic.replication.factor", "3", "must be 1 \\(partitions aren't replicated yet"),
     ],
 )
 def test_a_setting_whose_promise_would_be_broken_is_refused_with_the_reason(name: str, value: str, reason: str) -> None:

@@ -56,8 +56,6 @@ class Story:
             self.world.events.append(f"refused: {error}")
         self.world.settle()
 
-    # --- the group
-
     def group(self, *words: str) -> None:
         """`group 1 2 3 learner=4 led-by=1 uncommitted_bytes=20`: the led group is past its leader's no-op."""
         voters = [int(word) for word in words if "=" not in word]
@@ -88,8 +86,6 @@ class Story:
         for node in nodes:
             self.world.start(int(node))
 
-    # --- time
-
     def wait(self, milliseconds: str) -> None:
         self.world.wait(int(milliseconds.removesuffix("ms")))
 
@@ -101,8 +97,6 @@ class Story:
         """The nodes' elections come, one right after the other."""
         for node in nodes:
             self.world.lose_patience(int(node))
-
-    # --- what is asked of a node
 
     def propose(self, node: str, *commands: str) -> None:
         core = self.world.core(int(node))
@@ -138,8 +132,6 @@ class Story:
     def compact(self, node: str, _keeping: str, entries: str) -> None:
         """`compact 1 keeping 2`: a snapshot of all that is committed, and its last entries besides."""
         self.world.compact(int(node), int(entries))
-
-    # --- network and disks
 
     def cut(self, sender: str, direction: str, *receivers: str) -> None:
         """`cut 1 -> 2 3` one way, `cut 1 <-> 2 3` both."""
@@ -182,8 +174,6 @@ class Story:
     def sync_disk(self, node: str) -> None:
         self.world.machines[int(node)].is_disk_held = False
         self.world.sync(int(node))
-
-    # --- what is looked at
 
     def tell_messages(self) -> None:
         self.world.tells_messages = True

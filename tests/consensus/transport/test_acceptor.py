@@ -316,7 +316,7 @@ AFTER_HELLO = {
     "a client's API": (framed(API_VERSIONS_FRAME), "API 18 is for clients"),
     "a client's request": (request_frame(3, 12, 1, codec(ApiVersionsRequest, 0).encode(ApiVersionsRequest())), "API 3"),
     "an API of tomorrow": (request_frame(10_999, 0, 1, b""), "API 10999 isn't served"),
-    "a version of tomorrow": (request_frame(10_004, 1, 1, b""), "NodeHeartbeat v1, where the hello settled v0"),
+    "a version of tomorrow": (request_frame(10_004, 1, 1, b""), "NodeHeartbeat v1, but the hello negotiated v0"),
     "a second hello": (request_frame(10_000, 0, 1, b""), "API 10000 isn't served"),
     "a cut request": (request_frame(10_004, 0, 1, b"\0"), "NodeHeartbeatRequest v0"),
     "a request with a tail": (request_frame(10_002, 0, 1, b"\0\0"), "1 bytes follow a Ping request"),

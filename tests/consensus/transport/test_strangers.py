@@ -51,7 +51,7 @@ def story_of_strangers(one: Node, other: Node, caplog: pytest.LogCaptureFixture,
 
 def test_nodes_with_different_secrets_stay_apart(caplog: pytest.LogCaptureFixture) -> None:
     one, other = Node(1, secret=SECRET), Node(2, secret=f"not {SECRET}")
-    story_of_strangers(one, other, caplog, "the cluster.secret of node 1 isn't that of node 2")
+    story_of_strangers(one, other, caplog, "the cluster.secret of node 1 doesn't match that of node 2")
 
 
 def test_a_node_without_the_secret_stays_out(caplog: pytest.LogCaptureFixture) -> None:

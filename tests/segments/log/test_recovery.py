@@ -411,7 +411,7 @@ async def test_a_small_log_that_is_gone_after_a_crash_is_told_of_too(
         caplog.clear()
         store = a_store(tmp_path, disk)
         partition = a_partition(store, image)
-        assert ("is gone, with all that was in it" in caplog.text) is is_gone
+        assert ("is gone, with all its records" in caplog.text) is is_gone
         assert (partition.recovery is not None and partition.recovery.needs_rollover) is is_gone
     await store.stop()
 
