@@ -226,7 +226,7 @@ def test_a_handler_that_cant_be_loaded_costs_the_connection_and_the_log_says_why
 
     with caplog.at_level(logging.INFO):
         asyncio.run(scenario())
-    assert "what serves DescribeCluster can't be loaded now: Too many open files" in caplog.text
+    assert "the handler for DescribeCluster can't be loaded now: Too many open files" in caplog.text
 
 
 def test_an_answer_that_takes_longer_is_timed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -109,7 +109,7 @@ async def test_what_is_whole_behind_a_damaged_batch_stays_after_a_kill(
         await store.stop()
         disk.restart_process()
     (line,) = [record.getMessage() for record in caplog.records if "is damaged at byte" in record.getMessage()]
-    assert f"behind offset 1 (a batch doesn't match its checksum): {ends[2] - ends[1]} bytes can't be read" in line
+    assert f"after offset 1 (a batch doesn't match its checksum): {ends[2] - ends[1]} bytes can't be read" in line
 
 
 @in_loop
