@@ -75,7 +75,7 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
     if position:  # after metadata was lost, the batches' epoch may be another than the segment's
         place = place._replace(leader_epoch=parse_header(read(HEADER_BYTES, 0)).partition_leader_epoch)
     stretches: list[Stretch] = []
-    while (following := _next_whole(read, position, end, next_offset, place)) is not None:
+    while (following := next_whole_batch(read, position, end, next_offset, place)) is not None:
         stretches.append(Stretch(position, following))
         try:
             for _, header in scan_in_order(read, following, end, next_offset):
@@ -87,7 +87,7 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
     return stretches
 
 
-def _next_whole(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
+def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
     """Where the next whole batch begins behind the damaged one at `position`. `end`: the search was given up.
 
     Records may hold batches, which don't count. So one that begins before the damaged one should end must prove that it

@@ -1,0 +1,130 @@
+"""Reads and checks the files of one segment without a node. It writes nothing and takes no lock."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.segments.facts import NO_TIMESTAMP
+from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
+from walrusmq.segments.log.index_files import Columns, decode_blocks
+from walrusmq.segments.log.indexes import SegmentIndexes
+from walrusmq.segments.log.partition_folder import INDEX, LOG, TIMES, TOPIC_NAME_FILE, parse_folder_name
+
+
+class Batch(NamedTuple):
+    """A batch whose checksum and offsets are right."""
+
+    position: int
+    header: BatchHeader
+
+
+class Damage(NamedTuple):
+    """Bytes of a log that aren't batches."""
+
+    position: int
+    size_bytes: int
+    reason: str
+
+
+class IndexEntry(NamedTuple):
+    """An entry of the offset index, and the entry of the time index beside it."""
+
+    offset: int
+    position: int
+    max_timestamp_before: int | None
+
+
+def logs_in(folder: Path) -> list[Path]:
+    """The logs of all segments in a data folder, or in any folder inside one."""
+    return sorted(path for path in folder.rglob(f"*.{LOG}") if parse_folder_name(path.absolute().parent.name))
+
+
+class Inspection:
+    """One segment. The totals and `problems` are complete once `scan` has ended. Everything may raise OSError."""
+
+    def __init__(self, path: Path, fd: int) -> None:
+        """``fd`` is the log at ``path``, open for reading."""
+        self.path = path
+        self.read = partial(os.pread, fd)
+        self.size_bytes = os.fstat(fd).st_size
+        self.topic = _contents(path.with_name(TOPIC_NAME_FILE)).decode(errors="replace") or None
+        named = parse_folder_name(path.absolute().parent.name)
+        self.partition = named[1] if named else None
+        self.batches = self.records = 0
+        self.first_offset: int | None = None
+        self.last_offset: int | None = None
+        self.problems: list[str] = []
+        indexes = SegmentIndexes(0)
+        offsets, times = indexes.offsets, indexes.times
+        self._load_index(INDEX, (offsets.relative_offsets, offsets.positions))
+        self._load_index(TIMES, (times.timestamps, times.relative_offsets))
+        self._indexed = dict(zip(offsets.positions, offsets.relative_offsets, strict=True))
+        self._times = dict(zip(times.relative_offsets, times.timestamps, strict=True))
+        self._base: int | None = None
+        """What the offsets in the indexes are relative to. Only the metadata has it, but any entry gives it away."""
+
+    def scan(self) -> Iterator[Batch | Damage]:
+        """Go through the log, and compare the indexes with it."""
+        max_timestamp, matching = NO_TIMESTAMP, 0
+        for found in self._walk():
+            if isinstance(found, Damage):
+                where = "at the end" if found.position + found.size_bytes == self.size_bytes else "before good batches"
+                self.problems.append(
+                    f"{found.size_bytes:,} bad bytes {where}, from position {found.position}: {found.reason}"
+                )
+            else:
+                header = found.header
+                matching += self._is_indexed(found, max_timestamp)
+                max_timestamp = max(max_timestamp, header.max_timestamp)
+                self.batches += 1
+                self.records += header.record_count
+                self.first_offset = header.base_offset if self.first_offset is None else self.first_offset
+                self.last_offset = header.last_offset
+            yield found
+        if wrong := len(self._indexed) - matching:
+            self.problems.append(f"{wrong:,} of {len(self._indexed):,} index entries don't match a good batch")
+
+    def index(self) -> list[IndexEntry]:
+        """The entries of the index files. Small segments have none."""
+        base = self._base or 0
+        return [IndexEntry(base + offset, at, self._times.get(offset)) for at, offset in self._indexed.items()]
+
+    def _is_indexed(self, batch: Batch, max_timestamp_before: int) -> bool:
+        offset = self._indexed.get(batch.position)
+        if offset is None:
+            return False
+        if self._base is None:
+            self._base = batch.header.base_offset - offset
+        is_time_right = self._times.get(offset, max_timestamp_before) >= max_timestamp_before
+        return is_time_right and self._base + offset == batch.header.base_offset
+
+    def _walk(self) -> Iterator[Batch | Damage]:
+        position = next_offset = 0
+        end = self.size_bytes
+        header = parse_header(self.read(HEADER_BYTES, 0).ljust(HEADER_BYTES, b"\0"))
+        while position < end:
+            try:
+                for at, header in scan_in_order(self.read, position, end, next_offset):
+                    next_offset = header.last_offset + 1
+                    yield Batch(at, header)
+                return
+            except DamagedLog as damage:
+                place = LogPlace(max(0, header.base_offset), header.partition_leader_epoch)
+                position = next_whole_batch(self.read, damage.position, end, next_offset, place) or end
+                yield Damage(damage.position, position - damage.position, damage.reason)
+
+    def _load_index(self, suffix: str, columns: Columns) -> None:
+        data = _contents(self.path.with_suffix(f".{suffix}"))
+        good_bytes, _ = decode_blocks(data, columns, self.size_bytes)
+        if good_bytes < len(data):
+            self.problems.append(f"the .{suffix} file is unusable from byte {good_bytes}: the node rebuilds it")
+
+
+def _contents(path: Path) -> bytes:
+    return path.read_bytes() if path.is_file() else b""

@@ -1,0 +1,105 @@
+"""``walrusmq dump`` on the files that a node wrote, intact and damaged."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.embedded import Wire, batch_of, create_topic, running_node
+from support.embedded_clusters import put, roll
+
+from walrusmq.cli import main
+
+BATCHES = 20
+VALUES = b"hello", b"x" * 5000
+BATCH_BYTES = len(batch_of(*VALUES))
+Captured = pytest.CaptureFixture[str]
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    async def write() -> None:
+        async with running_node(folder) as node, await Wire.to(node) as wire:
+            await create_topic(wire, "orders", retention_ms="-1")
+            for batches in (1, BATCHES):
+                for _ in range(batches):
+                    await put([node], "orders", *VALUES)
+                await roll([node], "orders", node.node_id)
+
+    folder = tmp_path_factory.mktemp("dump")
+    asyncio.run(write())
+    return folder
+
+
+@pytest.fixture
+def log(written: Path, tmp_path: Path) -> Path:
+    """A copy of the second segment, which begins at offset 2."""
+    return next(shutil.copytree(written, tmp_path / "data").rglob("0000000002.log"))
+
+
+def dumped(capsys: Captured, path: Path, *options: str) -> dict[str, list[Any]]:
+    code = main(["dump", str(path), "--json", *options])
+    by_type: dict[str, list[Any]] = {}
+    for line in map(json.loads, capsys.readouterr().out.splitlines()):
+        by_type.setdefault(line["type"], []).append(line)
+    assert code == any(segment["problems"] for segment in by_type["segment"])
+    return by_type
+
+
+def flip(path: Path, position: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[position] ^= 0x40
+    path.write_bytes(data)
+
+
+def test_it_shows_batches_records_and_index(log: Path, capsys: Captured) -> None:
+    found = dumped(capsys, log, "--records")
+    places = [(2 + 2 * number, number * BATCH_BYTES) for number in range(BATCHES)]
+    assert [(batch["base_offset"], batch["position"]) for batch in found["batch"]] == places
+    assert [(entry["offset"], entry["position"]) for entry in found["index"]] == places[1:]
+    assert [record["value"].encode() for record in found["record"]] == [*VALUES] * BATCHES
+    assert main(["dump", str(log.with_suffix(".index"))]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[1].split() == ["0", "2-3", "2", str(BATCH_BYTES), "2023-11-14T22:13:20.000Z", "none", "0", "-"]
+    assert lines[-1] == f"ok {log}: orders/0, offsets 2-41, 40 records, {BATCHES * BATCH_BYTES:,} bytes"
+
+
+@pytest.mark.parametrize("number", [0, 7, BATCHES - 1])
+@pytest.mark.parametrize("byte", [9, 16, 100], ids=["length", "magic", "record"])
+def test_it_finds_a_damaged_batch_and_goes_on(log: Path, capsys: Captured, number: int, byte: int) -> None:
+    flip(log, number * BATCH_BYTES + byte)
+    found = dumped(capsys, log)
+    assert [(each["position"], each["size_bytes"]) for each in found["damage"]] == [(number * BATCH_BYTES, BATCH_BYTES)]
+    assert len(found["batch"]) == BATCHES - 1
+
+
+def test_it_checks_a_data_folder_and_changes_nothing(log: Path, tmp_path: Path, capsys: Captured) -> None:
+    flip(log.with_suffix(".index"), 20)
+    before = {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")}
+    assert [(each["topic"], each["records"], each["problems"]) for each in dumped(capsys, tmp_path)["segment"][:2]] == [
+        ("orders", 2, []),
+        ("orders", 40, ["the .index file is unusable from byte 0: the node rebuilds it"]),
+    ]
+    assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == before
+
+
+@pytest.mark.parametrize("size", [1, 61, 100_000])
+def test_random_bytes_are_damage(log: Path, capsys: Captured, size: int) -> None:
+    log.write_bytes(random.Random(size).randbytes(size))
+    assert [each["size_bytes"] for each in dumped(capsys, log)["damage"]] == [size]
+
+
+def test_other_paths_get_an_explanation(written: Path, capsys: Captured) -> None:
+    metadata = written / "metadata"
+    for path, why in (
+        (metadata, "no segments"),
+        (next(metadata.glob("*.log")), "metadata log"),
+        ("/dev/zero", "regular"),
+    ):
+        assert main(["dump", str(path)]) == 1
+        assert why in capsys.readouterr().err

@@ -1,0 +1,146 @@
+"""``walrusmq dump``: what is in the files of a segment, and whether they are intact."""
+
+from __future__ import annotations
+
+import datetime
+import json
+from pathlib import Path
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.commands import Failed, command, count, json_option, show_result
+from walrusmq.cli.record_lines import json_line, shown_line
+from walrusmq.cli.terminal import printable
+from walrusmq.client.records import Record
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import decode_batch
+from walrusmq.protocol.records.compression import Codec
+from walrusmq.segments.log.inspection import Batch, Damage, Inspection, logs_in
+
+EXAMPLES = """
+    walrusmq dump walrus-data               # check all segments, and show their topics
+    walrusmq dump 0000000007.log            # the batches, index and checks of one
+    walrusmq dump 0000000007.log --records  # its records too
+"""
+#: Rows are printed as they are read, since a segment may have millions of batches.
+BATCH_ROW = "{:>10}  {:<19}  {:>7}  {:>8}  {:<24}  {:<6}  {:>5}  {}"
+INDEX_ROW = "{:>10}  {:<19}  {}"
+CODECS = {int(codec): codec.name.lower() for codec in Codec}
+
+
+@command("dump", examples=EXAMPLES)
+@click.argument("path", type=click.Path(exists=True, path_type=Path))
+@click.option("--records", "with_records", is_flag=True, help="Unpack each batch, and print its records.")
+@json_option
+def dump(path: Path, with_records: bool, as_json: bool) -> int:
+    """Show and check the files of segments.
+
+    For a file, this prints batches, index and checks. For a folder, it checks all segments in it. It only reads, so the
+    node may be running. It exits with 1 if it finds damage.
+    """
+    is_intact = True
+    for log in _logs(path):
+        try:
+            with log.open("rb") as file:
+                segment = Inspection(log, file.fileno())
+                if path.is_dir() and not with_records:
+                    for _ in segment.scan():
+                        pass
+                else:
+                    _show_batches(segment, with_records, as_json)
+                    _show_index(segment, as_json)
+        except OSError as error:
+            why = error.strerror
+            show_result(as_json, {"type": "segment", "path": str(log), "problems": [why]}, f"{log}: {why}")
+            is_intact = False
+        else:
+            _show_checks(segment, as_json)
+            is_intact &= not segment.problems
+    return 0 if is_intact else FAILED
+
+
+def _logs(path: Path) -> list[Path]:
+    if path.is_dir():
+        if logs := logs_in(path):
+            return logs
+        raise Failed(f"there are no segments in {path}")
+    if path.absolute().parent.name == "metadata":
+        raise Failed(f"{path} belongs to the metadata log: segments are in the folder topics")
+    if not path.is_file():
+        raise Failed(f"{path} isn't a regular file")
+    return [path.with_suffix(".log") if path.suffix in (".index", ".times", ".producers", ".checkpoint") else path]
+
+
+def _show_batches(segment: Inspection, with_records: bool, as_json: bool) -> None:
+    if not as_json:
+        headings = "POSITION", "OFFSETS", "RECORDS", "BYTES", "NEWEST", "CODEC", "EPOCH", "PRODUCER/EPOCH/SEQUENCE"
+        click.secho(BATCH_ROW.format(*headings), fg="cyan", bold=True)
+    for found in segment.scan():
+        if isinstance(found, Damage):
+            text = click.style(f"{found.position:>10}  DAMAGED: {found.reason}", fg="red")
+            show_result(as_json, {"type": "damage", **found._asdict()}, text)
+            continue
+        show_result(as_json, {"type": "batch", "position": found.position, **found.header._asdict()}, _row(found))
+        if with_records:
+            _show_records(segment, found, as_json)
+
+
+def _row(batch: Batch) -> str:
+    header = batch.header
+    return BATCH_ROW.format(
+        batch.position,
+        f"{header.base_offset}-{header.last_offset}",
+        header.record_count,
+        header.size_bytes,
+        _time(header.max_timestamp),
+        CODECS.get(header.codec, header.codec),
+        header.partition_leader_epoch,
+        f"{header.producer_id}/{header.producer_epoch}/{header.base_sequence}" if header.producer_id >= 0 else "-",
+    )
+
+
+def _show_records(segment: Inspection, batch: Batch, as_json: bool) -> None:
+    try:
+        records = decode_batch(segment.read(batch.header.size_bytes, batch.position)).records
+    except KafkaError as error:
+        segment.problems.append(f"the records at position {batch.position} can't be read: {error}")
+        return
+    for each in records:
+        headers = tuple((printable(name), value) for name, value in each.headers)
+        record = Record(segment.topic or "", segment.partition or 0, *each._replace(headers=headers))
+        show_result(
+            as_json, {"type": "record", **json.loads(json_line(record))}, " " * 14 + shown_line(record).decode()
+        )
+
+
+def _show_index(segment: Inspection, as_json: bool) -> None:
+    entries = segment.index()
+    if entries and not as_json:
+        click.secho("\n" + INDEX_ROW.format("POSITION", "INDEXED OFFSET", "NEWEST BEFORE IT"), fg="cyan", bold=True)
+    for entry in entries:
+        row = INDEX_ROW.format(entry.position, entry.offset, _time(entry.max_timestamp_before))
+        show_result(as_json, {"type": "index", **entry._asdict()}, row)
+    if not as_json:
+        click.echo("" if entries else "\nNo index on disk. That is normal for small and open segments.\n")
+
+
+def _show_checks(segment: Inspection, as_json: bool) -> None:
+    names = "topic", "partition", "size_bytes", "batches", "records", "first_offset", "last_offset", "problems"
+    facts = {"type": "segment", "path": str(segment.path), **{name: getattr(segment, name) for name in names}}
+    verdict = click.style("DAMAGED", fg="red", bold=True) if segment.problems else click.style("ok", fg="green")
+    parts = [f"{printable(segment.topic)}/{segment.partition}"] if segment.topic else []
+    if segment.batches:
+        parts.append(f"offsets {segment.first_offset}-{segment.last_offset}")
+    parts += count(segment.records, "record"), count(segment.size_bytes, "byte")
+    show_result(as_json, facts, "\n  ".join([f"{verdict} {segment.path}: {', '.join(parts)}", *segment.problems]))
+
+
+def _time(timestamp_ms: int | None) -> str:
+    if timestamp_ms is None or timestamp_ms < 0:
+        return "-"
+    try:
+        moment = datetime.datetime(1970, 1, 1) + datetime.timedelta(milliseconds=timestamp_ms)
+    except OverflowError:  # a producer may send any number
+        return str(timestamp_ms)
+    return moment.isoformat(timespec="milliseconds") + "Z"
