@@ -22,6 +22,7 @@ from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_metrics import (
+    Census,
     new_metrics,
     provide_cluster_metrics,
     provide_node_metrics,
@@ -70,6 +71,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.emptying import Emptying
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
+    from walrusmq.broker.server.tracing import Tracer
     from walrusmq.broker.settings.node_settings import Settings
 
 logger = logging.getLogger("walrusmq.node")
@@ -182,7 +184,9 @@ class Node:
         self._dispatcher = Dispatcher(
             HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.turns, new_route
         )
-        self.monitor = Monitor(self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers)
+        self.monitor = Monitor(
+            self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers, self.metrics
+        )
         self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.turns)
         self.cleaner = Cleaner(self.settings, self.clock, self.image, self.proposer, self.store, self.led, self.metrics)
         self.listener = Listener(
@@ -199,6 +203,8 @@ class Node:
         self.metrics.provide(READY, lambda: int(not self.unready_reasons()))
         self.log: MetadataLog
         self._http: HttpServer | None = None
+        self._census: Census | None = None
+        self._slow_request_ms = -1
         self._overview: OverviewPages | None = None
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
@@ -376,6 +382,9 @@ class Node:
         self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
         self.listener.change_limits(_limits(self.settings))
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
+        if self.settings.slow_request_ms != self._slow_request_ms:
+            self._slow_request_ms = self.settings.slow_request_ms
+            self._tracer.log_slower_than(self._slow_request_ms)
 
     @property
     def coordinator(self) -> GroupCoordinator:
@@ -550,12 +559,29 @@ class Node:
         from walrusmq.broker.server.http_pages import node_pages
 
         address = self.settings.http_listen
-        pages = node_pages(self.metrics, self.unready_reasons, self.warnings)
+        pages = node_pages(self.metrics, self.unready_reasons, self.warnings, self._before_scrape)
         self._http = HttpServer((address.host, address.port), {**dict.fromkeys(PATHS, self._overview_page), **pages})
         self._opened.push_async_callback(self._http.stop)
         with naming_setting("http.listen", address):
             await self._http.start()
         self.http_address = self._http.address
+
+    @cached_property
+    def _tracer(self) -> Tracer:
+        from walrusmq.broker.server.tracing import Tracer
+
+        return Tracer(self.listener, self._dispatcher, self.store.counters.synced_s)
+
+    async def _before_scrape(self) -> None:
+        """The first scrape starts the measurements that cost something. A node that nobody scrapes is spared them."""
+        if self.is_stopping:
+            return
+        if self._census is None:
+            self._census = Census(self.services, lambda: self._coordinator)
+            self.store.counters.observe_sync = self.metrics.count_sync
+            self._tracer.start_sampling()
+            self._opened.callback(self._tracer.stop_sampling)
+        await self.turns.run(self._census.take())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
         """Loaded when somebody looks for the first time."""

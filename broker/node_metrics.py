@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics
 from walrusmq.metrics.catalogue import (
@@ -17,7 +18,12 @@ from walrusmq.metrics.catalogue import (
     FAILED_WRITES,
     FSYNC_SECONDS,
     FSYNCS,
+    GROUP_MEMBERS,
+    GROUP_REBALANCES,
     GROUPS,
+    HELD_BYTES,
+    HELD_ENTRIES,
+    HELD_SEGMENTS,
     INTERNAL_BYTES_RECEIVED,
     INTERNAL_BYTES_SENT,
     INTERNAL_CONNECTIONS,
@@ -25,17 +31,22 @@ from walrusmq.metrics.catalogue import (
     INTERNAL_CONNECTIONS_REFUSED,
     LOOP_LAG,
     LOOP_LAG_MAX,
+    NODE_INFO,
     PARTITIONS,
     PARTITIONS_LED,
     RAFT_APPLIED,
     RAFT_COMMIT,
+    RAFT_ELECTIONS,
     RAFT_LEADER,
     RAFT_MESSAGES_DROPPED,
     RAFT_MESSAGES_RECEIVED,
     RAFT_MESSAGES_SENT,
+    RAFT_ROLE,
     RAFT_TERM,
     SEGMENTS,
     SLOW_WRITES,
+    TOPIC_BYTES_APPENDED,
+    TOPIC_ENTRIES_APPENDED,
     TOPICS,
 )
 from walrusmq.metrics.counters import by_one_label
@@ -48,6 +59,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.runtime.turns import Steps
     from walrusmq.broker.server.listener import Listener
     from walrusmq.segments.store import SegmentStore
 
@@ -69,7 +81,6 @@ def provide_node_metrics(
     metrics.provide(CONNECTIONS, lambda: len(listener.connections))
     metrics.provide(TOPICS, lambda: len(image.topics))
     metrics.provide(PARTITIONS, lambda: image.partition_count)
-    metrics.provide(SEGMENTS, lambda: image.partition_count + image.sealed_segment_count)
     metrics.provide(FSYNCS, lambda: store.counters.syncs)
     metrics.provide(FSYNC_SECONDS, lambda: store.counters.sync_seconds)
     metrics.provide(FAILED_FSYNCS, lambda: store.counters.failed_syncs)
@@ -86,12 +97,12 @@ def provide_cluster_metrics(
 ) -> None:
     """Have scrapes show this node's part in the cluster. ``coordinator`` gives None while there are no groups."""
 
-    def groups() -> int:
-        present = coordinator()
-        return 0 if present is None else present.group_count
-
     metrics.provide(PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
-    metrics.provide(GROUPS, groups)
+    metrics.provide(NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
+    metrics.provide(GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
+    metrics.provide(GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
+    metrics.provide(RAFT_ROLE, lambda: {(role.value,): int(role is node.proposer.log.core.role) for role in Role})
+    metrics.provide(RAFT_ELECTIONS, lambda: node.proposer.log.core.elections)
     metrics.provide(RAFT_TERM, lambda: node.proposer.log.term)
     metrics.provide(RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
     metrics.provide(RAFT_COMMIT, lambda: node.proposer.log.core.commit)
@@ -111,3 +122,57 @@ def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> 
     metrics.provide(RAFT_MESSAGES_SENT, lambda: counters.raft_messages_sent)
     metrics.provide(RAFT_MESSAGES_RECEIVED, lambda: counters.raft_messages_received)
     metrics.provide(RAFT_MESSAGES_DROPPED, lambda: by_one_label(counters.raft_messages_dropped))
+
+
+class Census:
+    """The metrics that take a walk over all segments or groups. It is taken before each scrape, in turns."""
+
+    def __init__(self, node: Services, coordinator: Callable[[], GroupCoordinator | None]) -> None:
+        self._node = node
+        self._coordinator = coordinator
+        self._in_cluster: dict[str, int] = {}
+        self._segments: dict[str, int] = {}
+        self._entries: dict[str, int] = {}
+        self._bytes: dict[str, int] = {}
+        self._members = 0
+        provide, topics = node.metrics.provide, node.led.traffic.by_topic
+        provide(SEGMENTS, lambda: by_one_label(self._in_cluster))
+        provide(HELD_SEGMENTS, lambda: by_one_label(self._segments))
+        provide(HELD_ENTRIES, lambda: by_one_label(self._entries))
+        provide(HELD_BYTES, lambda: by_one_label(self._bytes))
+        provide(GROUP_MEMBERS, lambda: self._members)
+        provide(TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
+        provide(TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
+
+    def take(self) -> Steps[None]:
+        """Bring the numbers up to date."""
+        yield from self._count_segments()
+        coordinator = self._coordinator()
+        if coordinator is not None and not coordinator.is_loading:
+            members = 0
+            for group in coordinator.groups():
+                members += len(group.members)
+                yield
+            self._members = members
+
+    def _count_segments(self) -> Steps[None]:
+        image, led, me = self._node.image, self._node.led, self._node.me.node_id
+        live = {node.id for node in image.live_nodes}
+        in_cluster = {"open": 0, "sealed": 0, "unavailable": 0}
+        segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
+        for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
+            in_cluster["open" if chain.open.leader in live else "unavailable"] += 1
+            for facts in chain.sealed:
+                in_cluster["unavailable" if live.isdisjoint(facts.members) else "sealed"] += 1
+                if me in facts.members:
+                    segments["sealed"] += 1
+                    entries["sealed"] += facts.end_offset - facts.first_offset
+                    size_bytes["sealed"] += facts.size_bytes
+            yield
+        segments["open"] = image.led_counts[me]
+        for partition in led:
+            led.traffic.count(partition)
+            entries["open"] += partition.high_watermark - partition.log.facts.first_offset
+            size_bytes["open"] += partition.log.position
+            yield
+        self._in_cluster, self._segments, self._entries, self._bytes = in_cluster, segments, entries, size_bytes

@@ -19,9 +19,10 @@ class Kind(Enum):
     GAUGE = "gauge"
     HISTOGRAM = "histogram"
     INFO = "info"
+    UNTYPED = "untyped"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Metric:
     """One metric. ``name`` is the exposed name."""
 
@@ -29,10 +30,21 @@ class Metric:
     kind: Kind
     help: str
     labels: tuple[str, ...] = ()
+    bounds: tuple[float, ...] = ()
+    """The upper bounds of a histogram's buckets."""
 
+
+DURATION_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+FINE_BOUNDS_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, *DURATION_BOUNDS_S)
 
 BUILD_INFO = Metric(
     "walrus_build_info", Kind.INFO, "The running version. The value is always 1.", ("version", "python")
+)
+NODE_INFO = Metric(
+    "walrus_node_info",
+    Kind.INFO,
+    "The ids of this node and its cluster. The value is always 1.",
+    ("node_id", "cluster_id"),
 )
 READY = Metric("walrus_ready", Kind.GAUGE, "Whether the node serves clients: 1 or 0. /readyz has the reasons.")
 
@@ -49,6 +61,14 @@ REQUEST_DURATION = Metric(
     "Time from request to response, by API. For Fetch, this includes the time that the client asked to wait for new "
     "records.",
     ("api",),
+    DURATION_BOUNDS_S,
+)
+REQUEST_PHASES = Metric(
+    "walrus_request_phase_seconds",
+    Kind.HISTOGRAM,
+    "The time of sampled requests by phase: handling, waiting, disk and sending.",
+    ("api", "phase"),
+    (0.0001, 0.001, 0.005, 0.025, 0.1, 0.5, 2.5),
 )
 BYTES_RECEIVED = Metric("walrus_bytes_received_total", Kind.COUNTER, "Bytes received from clients.")
 BYTES_SENT = Metric("walrus_bytes_sent_total", Kind.COUNTER, "Bytes sent to clients.")
@@ -101,6 +121,10 @@ RAFT_TERM = Metric("walrus_raft_term", Kind.GAUGE, "The term of the metadata log
 RAFT_LEADER = Metric(
     "walrus_raft_leader", Kind.GAUGE, "Whether this node is the controller, which leads the metadata log: 1 or 0."
 )
+RAFT_ROLE = Metric(
+    "walrus_raft_role", Kind.GAUGE, "Whether this node has the role in the metadata log: 1 or 0.", ("role",)
+)
+RAFT_ELECTIONS = Metric("walrus_raft_elections_total", Kind.COUNTER, "Elections in which this node was a candidate.")
 RAFT_COMMIT = Metric("walrus_raft_commit_index", Kind.GAUGE, "The last entry of the metadata log that is committed.")
 RAFT_APPLIED = Metric(
     "walrus_raft_applied_index", Kind.GAUGE, "The last entry of the metadata log that this node has applied."
@@ -109,7 +133,15 @@ RAFT_APPLIED = Metric(
 TOPICS = Metric("walrus_topics", Kind.GAUGE, "Topics in the cluster.")
 PARTITIONS = Metric("walrus_partitions", Kind.GAUGE, "Partitions in the cluster.")
 PARTITIONS_LED = Metric("walrus_partitions_led", Kind.GAUGE, "Partitions that this node leads.")
-SEGMENTS = Metric("walrus_segments", Kind.GAUGE, "Segments in the cluster, open and sealed.")
+SEGMENTS = Metric(
+    "walrus_segments",
+    Kind.GAUGE,
+    "Segments in the cluster: open, sealed, or unavailable because their nodes are down.",
+    ("state",),
+)
+HELD_SEGMENTS = Metric("walrus_held_segments", Kind.GAUGE, "Open and sealed segments on this node.", ("state",))
+HELD_ENTRIES = Metric("walrus_held_entries", Kind.GAUGE, "Entries in this node's open and sealed segments.", ("state",))
+HELD_BYTES = Metric("walrus_held_bytes", Kind.GAUGE, "Disk used by this node's open and sealed segments.", ("state",))
 ROLLOVERS = Metric(
     "walrus_segment_rollovers_total",
     Kind.COUNTER,
@@ -130,8 +162,18 @@ ENTRIES_APPENDED = Metric(
 BYTES_APPENDED = Metric(
     "walrus_bytes_appended_total", Kind.COUNTER, "Bytes of batches appended to this node's segments."
 )
+TOPIC_ENTRIES_APPENDED = Metric(
+    "walrus_topic_entries_appended_total", Kind.COUNTER, "Entries that this node appended, by topic.", ("topic",)
+)
+TOPIC_BYTES_APPENDED = Metric(
+    "walrus_topic_bytes_appended_total", Kind.COUNTER, "Bytes that this node appended, by topic.", ("topic",)
+)
 FSYNCS = Metric("walrus_fsyncs_total", Kind.COUNTER, "Syncs of appended batches (fdatasync).")
 FSYNC_SECONDS = Metric("walrus_fsync_seconds_total", Kind.COUNTER, "Time spent syncing.")
+FSYNC_DURATION = Metric("walrus_fsync_duration_seconds", Kind.HISTOGRAM, "How long a sync takes.", (), FINE_BOUNDS_S)
+FSYNC_ENTRIES = Metric(
+    "walrus_fsync_entries", Kind.HISTOGRAM, "How many entries share a sync.", (), (1, 4, 16, 64, 256, 1024, 4096, 16384)
+)
 FAILED_FSYNCS = Metric(
     "walrus_failed_fsyncs_total", Kind.COUNTER, "Failed syncs. The segment is sealed at its last synced record."
 )
@@ -140,12 +182,23 @@ SLOW_WRITES = Metric("walrus_slow_writes_total", Kind.COUNTER, "Writes of batche
 DISK_FREE = Metric("walrus_disk_free_bytes", Kind.GAUGE, "Free space on the disk that holds the data folder.")
 DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk that holds the data folder.")
 
+RETENTION_SEGMENTS = Metric(
+    "walrus_retention_removed_segments_total", Kind.COUNTER, "Segments that retention removed from partitions led here."
+)
+RETENTION_BYTES = Metric(
+    "walrus_retention_removed_bytes_total", Kind.COUNTER, "Bytes that retention removed from partitions led here."
+)
+COMPACTION_BYTES = Metric("walrus_compaction_removed_bytes_total", Kind.COUNTER, "Bytes that compaction removed.")
 COMPACTIONS = Metric("walrus_compactions_total", Kind.COUNTER, "Compactions of partitions by this node.")
 COMPACTION_FAILURES = Metric(
     "walrus_compaction_failures_total", Kind.COUNTER, "Failed compactions. The node retries after a minute."
 )
 
 GROUPS = Metric("walrus_groups", Kind.GAUGE, "Consumer groups that this node coordinates.")
+GROUP_MEMBERS = Metric("walrus_group_members", Kind.GAUGE, "Members of the groups that this node coordinates.")
+GROUP_REBALANCES = Metric(
+    "walrus_group_rebalances_total", Kind.COUNTER, "Rebalances of the groups that this node coordinates."
+)
 
 LOOP_LAG = Metric("walrus_event_loop_lag_seconds", Kind.GAUGE, "How late the event loop ran its last timer.")
 LOOP_LAG_MAX = Metric(
@@ -154,49 +207,5 @@ LOOP_LAG_MAX = Metric(
     "The longest delay of a timer in the last one to two minutes.",
 )
 
-CATALOGUE: tuple[Metric, ...] = (
-    BUILD_INFO,
-    READY,
-    REQUESTS,
-    REQUEST_ERRORS,
-    REQUEST_DURATION,
-    BYTES_RECEIVED,
-    BYTES_SENT,
-    BUFFERED_BYTES,
-    CONNECTIONS,
-    CONNECTIONS_OPENED,
-    CONNECTIONS_REFUSED,
-    INTERNAL_BYTES_RECEIVED,
-    INTERNAL_BYTES_SENT,
-    INTERNAL_CONNECTIONS,
-    INTERNAL_CONNECTIONS_LOST,
-    INTERNAL_CONNECTIONS_REFUSED,
-    RAFT_MESSAGES_SENT,
-    RAFT_MESSAGES_RECEIVED,
-    RAFT_MESSAGES_DROPPED,
-    RAFT_TERM,
-    RAFT_LEADER,
-    RAFT_COMMIT,
-    RAFT_APPLIED,
-    TOPICS,
-    PARTITIONS,
-    PARTITIONS_LED,
-    SEGMENTS,
-    ROLLOVERS,
-    LEASE_TRANSITIONS,
-    ENTRIES_APPENDED,
-    BYTES_APPENDED,
-    FSYNCS,
-    FSYNC_SECONDS,
-    FAILED_FSYNCS,
-    FAILED_WRITES,
-    SLOW_WRITES,
-    DISK_FREE,
-    DISK_SIZE,
-    COMPACTIONS,
-    COMPACTION_FAILURES,
-    GROUPS,
-    LOOP_LAG,
-    LOOP_LAG_MAX,
-)
-"""All metrics, in the order of a scrape."""
+CATALOGUE: tuple[Metric, ...] = tuple(value for value in list(globals().values()) if isinstance(value, Metric))
+"""All metrics above, in the order of a scrape."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
 
 from walrusmq.metrics.catalogue import (
     BUILD_INFO,
@@ -17,28 +17,45 @@ from walrusmq.metrics.catalogue import (
     BYTES_RECEIVED,
     BYTES_SENT,
     CATALOGUE,
+    COMPACTION_BYTES,
     COMPACTION_FAILURES,
     COMPACTIONS,
     CONNECTIONS_OPENED,
     CONNECTIONS_REFUSED,
+    DURATION_BOUNDS_S,
     ENTRIES_APPENDED,
+    FSYNC_DURATION,
+    FSYNC_ENTRIES,
     LEASE_TRANSITIONS,
     REQUEST_DURATION,
     REQUEST_ERRORS,
+    REQUEST_PHASES,
     REQUESTS,
+    RETENTION_BYTES,
+    RETENTION_SEGMENTS,
     ROLLOVERS,
     Metric,
 )
 
-DURATION_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""The buckets of durations. No turn of the event loop takes longer than the first."""
+#: These series are there from the start. Prometheus misses the first event of a series that begins at 1.
+ROLLOVER_REASONS = ("entries", "bytes", "age", "manual", "drain", "rebalance", "leaving", "recovery")
+LEASE_KINDS = ("granted", "revoked", "expired")
 
 
-class Distribution(NamedTuple):
-    """A reading of a histogram: how many values are in each bucket of `DURATION_BOUNDS_S` and above, and their sum."""
+class Distribution:
+    """A histogram: how many values are in each bucket and above the last, and their sum."""
 
-    counts: list[int]
-    total: float
+    __slots__ = ("_bounds", "counts", "total")
+
+    def __init__(self, metric: Metric, counts: list[int] | None = None, total: float = 0.0) -> None:
+        self._bounds = metric.bounds
+        self.counts = counts or [0] * (len(metric.bounds) + 1)
+        self.total = total
+
+    def add(self, value: float) -> None:
+        """Count a value."""
+        self.counts[bisect_left(self._bounds, value)] += 1
+        self.total += value
 
 
 LabelValues = tuple[str, ...]
@@ -56,11 +73,15 @@ class Metrics:
     __slots__ = (
         "_api_names",
         "_error_names",
+        "_phases",
         "_readers",
+        "_sync_durations",
+        "_sync_entries",
         "_version",
         "bytes_appended",
         "bytes_received",
         "bytes_sent",
+        "compaction_bytes",
         "compaction_failures",
         "compactions",
         "connections_opened",
@@ -71,6 +92,8 @@ class Metrics:
         "lease_transitions",
         "request_errors",
         "requests",
+        "retention_bytes",
+        "retention_segments",
         "rollovers",
         "unanswered_at_once",
     )
@@ -96,6 +119,12 @@ class Metrics:
         """Refused connections by reason; use ``count_refusal``."""
         self.entries_appended = 0
         self.bytes_appended = 0
+        self._phases: dict[LabelValues, Distribution] = defaultdict(lambda: Distribution(REQUEST_PHASES))
+        self._sync_durations = Distribution(FSYNC_DURATION)
+        self._sync_entries = Distribution(FSYNC_ENTRIES)
+        self.retention_segments = 0
+        self.retention_bytes = 0
+        self.compaction_bytes = 0
         self.compactions = 0
         self.compaction_failures = 0
         self.rollovers: dict[str, int] = {}
@@ -113,16 +142,32 @@ class Metrics:
             CONNECTIONS_REFUSED: lambda: by_one_label(self.connections_refused),
             ENTRIES_APPENDED: lambda: self.entries_appended,
             BYTES_APPENDED: lambda: self.bytes_appended,
+            REQUEST_PHASES: lambda: self._phases,
+            FSYNC_DURATION: lambda: self._sync_durations,
+            FSYNC_ENTRIES: lambda: self._sync_entries,
+            RETENTION_SEGMENTS: lambda: self.retention_segments,
+            RETENTION_BYTES: lambda: self.retention_bytes,
+            COMPACTION_BYTES: lambda: self.compaction_bytes,
             COMPACTIONS: lambda: self.compactions,
             COMPACTION_FAILURES: lambda: self.compaction_failures,
-            ROLLOVERS: lambda: by_one_label(self.rollovers),
-            LEASE_TRANSITIONS: lambda: by_one_label(self.lease_transitions),
+            ROLLOVERS: lambda: by_one_label(dict.fromkeys(ROLLOVER_REASONS, 0) | self.rollovers),
+            LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
         }
 
     def count_duration(self, api_key: int, seconds: float) -> None:
         """Count an answer that took so long. The request is in ``unanswered_at_once`` already."""
         self.durations[api_key][bisect_left(DURATION_BOUNDS_S, seconds)] += 1
         self.duration_sums[api_key] += seconds
+
+    def count_phases(self, api: str, phases: Mapping[str, float]) -> None:
+        """Count the seconds that a traced request spent in each phase."""
+        for phase, seconds in phases.items():
+            self._phases[api, phase].add(seconds)
+
+    def count_sync(self, seconds: float, entries: int) -> None:
+        """Count a sync that made so many entries durable."""
+        self._sync_durations.add(seconds)
+        self._sync_entries.add(entries)
 
     def count_error(self, api_key: int, error_code: int) -> None:
         """Count an error code in a response."""
@@ -174,7 +219,9 @@ class Metrics:
         """What was answered at once counts as 0 s."""
         return {
             (self._api_names[key],): Distribution(
-                [counts[0] + self.requests[key] - self.unanswered_at_once[key], *counts[1:]], self.duration_sums[key]
+                REQUEST_DURATION,
+                [counts[0] + self.requests[key] - self.unanswered_at_once[key], *counts[1:]],
+                self.duration_sums[key],
             )
             for key, counts in self.durations.items()
             if self.requests[key]

@@ -20,7 +20,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 
 from walrusmq.metrics.catalogue import Kind, Metric
-from walrusmq.metrics.counters import DURATION_BOUNDS_S, Distribution, LabelValues, Metrics, Value
+from walrusmq.metrics.counters import Distribution, LabelValues, Metrics, Value
 
 
 class Exporter(Collector):
@@ -60,7 +60,7 @@ def family(metric: Metric, values: Mapping[LabelValues, Value]) -> Family:
                 assert not isinstance(value, Distribution)
                 counter.add_metric(label_values, value)
             return counter
-        case Kind.GAUGE:
+        case Kind.GAUGE | Kind.UNTYPED:
             gauge = GaugeMetricFamily(metric.name, metric.help, labels=metric.labels)
             for label_values, value in values.items():
                 assert not isinstance(value, Distribution)
@@ -68,7 +68,7 @@ def family(metric: Metric, values: Mapping[LabelValues, Value]) -> Family:
             return gauge
         case Kind.HISTOGRAM:
             histogram = HistogramMetricFamily(metric.name, metric.help, labels=metric.labels)
-            bounds = [*map(str, DURATION_BOUNDS_S), "+Inf"]
+            bounds = [*(str(float(bound)) for bound in metric.bounds), "+Inf"]
             for label_values, value in values.items():
                 assert isinstance(value, Distribution)
                 histogram.add_metric(

@@ -12,6 +12,15 @@ _GROUP_TOPIC = ("consumergroup", "topic")
 BROKERS = Metric("kafka_brokers", Kind.GAUGE, "Live nodes of the cluster.")
 BROKER_INFO = Metric("kafka_broker_info", Kind.GAUGE, "A live node. The value is always 1.", ("address", "id"))
 TOPIC_PARTITIONS = Metric("kafka_topic_partitions", Kind.GAUGE, "Partitions of a topic.", ("topic",))
+TOPIC_CONFIG = Metric(
+    "kafka_topic_config", Kind.GAUGE, "A topic's retention.ms, retention.bytes and segment.bytes.", ("config", "topic")
+)
+TOPIC_CONFIG_INFO = Metric(
+    "kafka_topic_config_info",
+    Kind.GAUGE,
+    "A topic's cleanup.policy. The value is always 1.",
+    ("config", "topic", "value"),
+)
 CURRENT_OFFSET = Metric(
     "kafka_topic_partition_current_offset",
     Kind.GAUGE,
@@ -38,14 +47,22 @@ UNDER_REPLICATED = Metric(
     "Whether a node that holds the open segment is down: 1 or 0.",
     _PARTITION,
 )
+# Strimzi's board takes these two from Kafka itself, and only sums them up.
+AT_MIN_ISR = Metric(
+    "kafka_cluster_partition_atminisr", Kind.GAUGE, "Partitions of a topic with exactly one live copy.", ("topic",)
+)
+UNDER_MIN_ISR = Metric(
+    "kafka_cluster_partition_underminisr", Kind.GAUGE, "Partitions of a topic without a live copy.", ("topic",)
+)
 GROUP_OFFSET = Metric(
     "kafka_consumergroup_current_offset",
     Kind.GAUGE,
     "The committed offset of a group in a partition.",
     _GROUP_PARTITION,
 )
+# Prometheus keeps the suffix _sum for histograms, and its linter objects to a gauge of that name.
 GROUP_OFFSET_SUM = Metric(
-    "kafka_consumergroup_current_offset_sum", Kind.GAUGE, "The committed offsets of a group in a topic.", _GROUP_TOPIC
+    "kafka_consumergroup_current_offset_sum", Kind.UNTYPED, "The committed offsets of a group in a topic.", _GROUP_TOPIC
 )
 GROUP_LAG = Metric(
     "kafka_consumergroup_lag",
@@ -54,7 +71,7 @@ GROUP_LAG = Metric(
     _GROUP_PARTITION,
 )
 GROUP_LAG_SUM = Metric(
-    "kafka_consumergroup_lag_sum", Kind.GAUGE, "Records in a topic that a group hasn't read.", _GROUP_TOPIC
+    "kafka_consumergroup_lag_sum", Kind.UNTYPED, "Records in a topic that a group hasn't read.", _GROUP_TOPIC
 )
 GROUP_LAG_SECONDS = Metric(
     "walrus_consumergroup_lag_seconds",
@@ -63,6 +80,12 @@ GROUP_LAG_SECONDS = Metric(
     _GROUP_TOPIC,
 )
 GROUP_MEMBERS = Metric("kafka_consumergroup_members", Kind.GAUGE, "Members of a group.", ("consumergroup",))
+GROUP_GENERATION = Metric(
+    "walrus_consumergroup_generation",
+    Kind.GAUGE,
+    "The generation of a group. Each rebalance raises it.",
+    ("consumergroup",),
+)
 TOPIC_SEGMENTS = Metric(
     "walrus_topic_segments",
     Kind.GAUGE,
@@ -78,26 +101,5 @@ LEFT_OUT = Metric(
     ("kind",),
 )
 
-KAFKA_CATALOGUE: tuple[Metric, ...] = (
-    BROKERS,
-    BROKER_INFO,
-    TOPIC_PARTITIONS,
-    CURRENT_OFFSET,
-    OLDEST_OFFSET,
-    LEADER,
-    LEADER_IS_PREFERRED,
-    REPLICAS,
-    IN_SYNC_REPLICAS,
-    UNDER_REPLICATED,
-    GROUP_OFFSET,
-    GROUP_OFFSET_SUM,
-    GROUP_LAG,
-    GROUP_LAG_SUM,
-    GROUP_LAG_SECONDS,
-    GROUP_MEMBERS,
-    TOPIC_SEGMENTS,
-    TOPIC_ENTRIES,
-    TOPIC_BYTES,
-    LEFT_OUT,
-)
-"""All of them, in the order of a scrape."""
+KAFKA_CATALOGUE: tuple[Metric, ...] = tuple(value for value in list(globals().values()) if isinstance(value, Metric))
+"""All metrics above, in the order of a scrape."""

@@ -33,7 +33,7 @@ MAX_PINNED = 256
 class LogSync:
     """One log to sync, up to where it ended when the loop handed it over."""
 
-    __slots__ = ("done", "end_offset", "error", "folders", "handle", "log", "max_timestamp", "position")
+    __slots__ = ("done", "end_offset", "error", "folders", "handle", "log", "max_timestamp", "position", "seconds")
 
     def __init__(self, log: OpenLog, handle: OpenFile | None, done: SyncDone) -> None:
         self.log = log
@@ -44,6 +44,8 @@ class LogSync:
         self.max_timestamp = log.indexes.max_timestamp
         self.folders = log.folders_to_sync
         self.error: OSError | None = None
+        self.seconds = 0.0
+        """How long the sync took; 0 if a later one of the same log covered it."""
 
 
 SyncDone = Callable[[LogSync], None]
@@ -143,7 +145,10 @@ class CommitThread:
 
     def _report(self, finished: list[LogSync]) -> None:
         """On the loop: what one round has synced, or failed to."""
+        observe = self._counters.observe_sync
         for sync in finished:
+            if observe is not None and sync.seconds:
+                observe(sync.seconds, max(0, sync.end_offset - sync.log.synced_offset))
             if sync.handle is not None:
                 sync.handle.unpin()
                 self._pinned -= 1
@@ -222,7 +227,8 @@ class CommitThread:
             sync.error = sync.log.sync_error
 
     def _sync(self, sync: LogSync) -> None:
-        started = perf_counter()
+        counters = self._counters
+        started = counters.sync_began_at = perf_counter()
         try:
             if sync.handle is not None:
                 self._files.fdatasync(sync.handle.fd)
@@ -231,8 +237,10 @@ class CommitThread:
             for folder in sync.folders:
                 self._files.sync_folder(folder)
         finally:
-            self._counters.syncs += 1
-            self._counters.sync_seconds += perf_counter() - started
+            sync.seconds = perf_counter() - started
+            counters.sync_began_at = 0.0
+            counters.sync_seconds += sync.seconds
+            counters.syncs += 1
 
     def _mark(self, log: OpenLog) -> None:
         """Let a process that is started after a kill know of the failure; a power loss takes mark and cache alike."""
@@ -294,14 +302,31 @@ class Acknowledgements:
 class StoreCounters:
     """Counts since the start."""
 
-    __slots__ = ("failed_syncs", "failed_writes", "slow_writes", "sync_seconds", "syncs")
+    __slots__ = (
+        "failed_syncs",
+        "failed_writes",
+        "observe_sync",
+        "slow_writes",
+        "sync_began_at",
+        "sync_seconds",
+        "syncs",
+    )
 
     def __init__(self) -> None:
         self.syncs = 0
         """Calls of fdatasync for log files on the commit thread."""
         self.sync_seconds = 0.0
         """Time spent in them, with the folders that were synced beside."""
+        self.sync_began_at = 0.0
+        """When the running sync began; 0 if there is none."""
+        self.observe_sync: Callable[[float, int], None] | None = None
+        """Called on the event loop with the seconds and the entries of each sync."""
         self.failed_syncs = 0
         self.failed_writes = 0
         self.slow_writes = 0
         """Writes of batches that took longer than SLOW_WRITE_S, on the event loop or, after one, on the thread."""
+
+    def synced_s(self) -> float:
+        """The time spent in syncs so far, including one that is still running."""
+        finished_s, began_at = self.sync_seconds, self.sync_began_at
+        return finished_s + (perf_counter() - began_at if began_at else 0.0)

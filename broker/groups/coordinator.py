@@ -90,6 +90,8 @@ class GroupCoordinator:
         """Partitions are loaded and forgotten in turn: one that goes and comes back is forgotten first."""
         self._waiting: dict[Deferred, Any] = {}
         self._ahead_ms = 0
+        self.rebalances = 0
+        """Completed since the start."""
 
     def start(self) -> None:
         """Begin to load what is stored, beside all other work."""
@@ -181,6 +183,8 @@ class GroupCoordinator:
                     self._waiting.pop(to, None)
                     to.resolve(response)
                 case Store(generation, value):
+                    if group.state is not GroupState.STABLE:  # else a static member is back, which needs no rebalance
+                        self.rebalances += 1
                     self._store(group, generation, value)
         if group.next_deadline_ms is not None:
             self._alarms.arm(group.group_id, group.next_deadline_ms)

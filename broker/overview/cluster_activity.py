@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
@@ -90,6 +91,12 @@ class ClusterActivity:
             return told
         return OpenEnd(opened.id, opened.first_offset, 0)
 
+    def high_watermark(self, topic: TopicImage, index: int) -> int:
+        """The end of a partition. It doesn't go back if the leader knows of a rollover before this node does."""
+        first_offset = topic.partitions[index].open.first_offset
+        told = self._ends.get(topic.id, {}).get(index)
+        return first_offset if told is None else max(first_offset, told.high_watermark)
+
     def _told_last(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
         return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
@@ -117,29 +124,40 @@ class ClusterActivity:
                     yield group
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:
-        """When records were written, in ms since 1970. Those of which no leader can tell aren't there."""
-        by_leader: dict[int, list[RecordPlace]] = {}
-        for place in set(records):
+        """When records were written, in ms since 1970, as the nodes that hold them say.
+
+        Without an answer, a record counts as the newest of its sealed segment. In an open segment it is left out.
+        """
+        times: dict[RecordPlace, int] = {}
+        by_holder: dict[int, list[RecordPlace]] = {}
+        for place in dict.fromkeys(records):
             topic = self._image.topics.get(place.topic_id)
-            if topic is not None:
-                by_leader.setdefault(topic.partitions[place.partition].open.leader, []).append(place)
-        answers = await asyncio.gather(*(self._ask_times(leader, asked) for leader, asked in by_leader.items()))
-        return {
+            if topic is None:
+                continue
+            partition = topic.partitions[place.partition]
+            facts = sealed_at(partition, place.offset)
+            if facts is not None and facts.max_timestamp != UNKNOWN_TIME:
+                times[place] = facts.max_timestamp
+            holder = (facts or partition.open).members[0]
+            if self._image.is_live(holder):
+                by_holder.setdefault(holder, []).append(place)
+        answers = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))
+        return times | {
             place: timestamp
-            for asked, timestamps in zip(by_leader.values(), answers, strict=True)
+            for asked, timestamps in zip(by_holder.values(), answers, strict=True)
             for place, timestamp in zip(asked, timestamps, strict=False)
             if timestamp != UNKNOWN_TIME
         }
 
-    async def _ask_times(self, leader: int, places: list[RecordPlace]) -> list[int]:
+    async def _ask_times(self, holder: int, places: list[RecordPlace]) -> list[int]:
         topic_ids, indexes, offsets = map(list, zip(*places, strict=True))
         request = DescribeRecordTimesRequest(topic_ids=topic_ids, indexes=indexes, offsets=offsets)
         response: DescribeRecordTimesResponse
-        if leader == self._me.node_id:
+        if holder == self._me.node_id:
             response = await self._own.record_times(request)
         else:
             try:
-                response = await self._ask(leader, request, PATIENCE_MS)
+                response = await self._ask(holder, request, PATIENCE_MS)
             except TransportError:
                 return []
         return response.timestamps

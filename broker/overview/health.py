@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.overview.lag import BEHIND_S, Lag
 from walrusmq.consensus.raft.types import NOBODY
 
 if TYPE_CHECKING:
@@ -13,6 +14,9 @@ if TYPE_CHECKING:
 
 LITTLE_FREE_BYTES = 1 << 30
 """A disk with less room is worth a look."""
+FULL_BYTES = 4 << 20
+"""With less room, a full disk is the reason why a node refuses writes."""
+MAX_SIMILAR_LINES = 3
 
 
 def problems(image: ClusterImage, activity: ClusterActivity, controller: int) -> list[str]:
@@ -24,18 +28,27 @@ def problems(image: ClusterImage, activity: ClusterActivity, controller: int) ->
         if not node.is_live:
             found.append(f"Node {node.id} is down. Start it again: {_what_waits_for(image, node.id)}.")
     found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
-    found += [f"Node {node_id}: {each}" for node_id, told in activity.nodes.items() for each in told.problems]
+    for node_id, told in activity.nodes.items():
+        if told.problems and told.free_disk_bytes < FULL_BYTES:
+            found.append(f"The disk of node {node_id} is full. Make room, and writes resume by themselves.")
+        found += _first_few([f"Node {node_id}: {each}" for each in told.problems])
     return found
 
 
-def warnings(activity: ClusterActivity) -> list[str]:
+def warnings(activity: ClusterActivity, lags: list[Lag]) -> list[str]:
     """What a person should look at though all clients are served."""
     found = []
     for node_id, told in activity.nodes.items():
         if told.free_disk_bytes < LITTLE_FREE_BYTES:
             found.append(f"Node {node_id} has only {told.free_disk_bytes >> 20} MB of free disk left.")
         found += [f"Node {node_id}: {each}" for each in told.warnings]
-    return found
+    behind = sorted((lag for lag in lags if lag.seconds >= BEHIND_S), key=lambda lag: (not lag.members, -lag.seconds))
+    return found + _first_few([f"Group {lag}" for lag in behind])
+
+
+def _first_few(lines: list[str]) -> list[str]:
+    rest = len(lines) - MAX_SIMILAR_LINES
+    return [*lines[:MAX_SIMILAR_LINES], f"And {rest} more like this."] if rest > 1 else lines
 
 
 def _what_waits_for(image: ClusterImage, node_id: int) -> str:

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.overview.cluster_activity import RecordPlace
+from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, inherited_text
 from walrusmq.broker.settings.value_types import Address
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.metrics.kafka_names import (
+    AT_MIN_ISR,
     BROKER_INFO,
     BROKERS,
     CURRENT_OFFSET,
+    GROUP_GENERATION,
     GROUP_LAG,
     GROUP_LAG_SECONDS,
     GROUP_LAG_SUM,
@@ -28,9 +30,12 @@ from walrusmq.metrics.kafka_names import (
     OLDEST_OFFSET,
     REPLICAS,
     TOPIC_BYTES,
+    TOPIC_CONFIG,
+    TOPIC_CONFIG_INFO,
     TOPIC_ENTRIES,
     TOPIC_PARTITIONS,
     TOPIC_SEGMENTS,
+    UNDER_MIN_ISR,
     UNDER_REPLICATED,
 )
 
@@ -38,24 +43,26 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
+    from walrusmq.broker.overview.lag import Lag
     from walrusmq.broker.runtime.turns import Steps, Turns
+    from walrusmq.broker.settings import Settings
     from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+NUMERIC_CONFIGS = ("retention.ms", "retention.bytes", "segment.bytes")
+POLICY = "cleanup.policy"
 
 
 class KafkaMetrics:
     """One scrape."""
 
-    def __init__(self, image: ClusterImage, activity: ClusterActivity, now_ms: int, max_partitions: int) -> None:
-        """``max_partitions`` partitions have series of their own, and as many partitions of groups."""
+    def __init__(self, image: ClusterImage, activity: ClusterActivity, lags: list[Lag], settings: Settings) -> None:
         self._image = image
         self._activity = activity
-        self._now_ms = now_ms
-        self._unread: dict[str, list[RecordPlace]] = {}
-        """The oldest records that each group hasn't read, by the labels of group and topic."""
+        self._lags = lags
+        self._defaults = {name: inherited_text(name, settings) for name in (*NUMERIC_CONFIGS, POLICY)}
         self._samples: dict[Metric, list[str]] = {metric: [] for metric in KAFKA_CATALOGUE}
-        self._room = {"partitions": max_partitions, "group_partitions": max_partitions}
+        self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
         self._left_out = dict.fromkeys(self._room, 0)
 
     async def render(self, turns: Turns) -> bytes:
@@ -66,7 +73,6 @@ class KafkaMetrics:
             for address in node.listeners.values():
                 self._add(BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await turns.run(self._add_all())
-        await self._add_ages()
         self._left_out["groups"] = sum(told.groups_left_out for told in self._activity.nodes.values())
         for kind, count in self._left_out.items():
             self._add(LEFT_OUT, f'kind="{kind}"', count)
@@ -82,8 +88,11 @@ class KafkaMetrics:
             yield from self._add_segments(topic)
         for group in list(self._activity.groups()):
             yield from self._add_group(group)
+        for lag in self._lags:
+            self._add(GROUP_LAG_SECONDS, f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"', lag.seconds)
+            yield
 
-    def _add(self, metric: Metric, labels: str, value: float) -> None:
+    def _add(self, metric: Metric, labels: str, value: object) -> None:
         self._samples[metric].append(f"{metric.name}{{{labels}}} {value}\n" if labels else f"{metric.name} {value}\n")
 
     def _take_room(self, kind: str, wanted: int) -> int:
@@ -96,11 +105,19 @@ class KafkaMetrics:
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
         name = escaped(topic.name)
         self._add(TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
+        if self._room["partitions"]:
+            configs = {**self._defaults, **topic.configs}
+            for config in NUMERIC_CONFIGS:
+                self._add(
+                    TOPIC_CONFIG, f'config="{config}",topic="{name}"', TOPIC_CONFIGS[config].type.parse(configs[config])
+                )
+            self._add(TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1)
         for index in range(self._take_room("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
             in_sync = sum(map(self._image.is_live, opened.members))
-            self._add(CURRENT_OFFSET, labels, self._activity.end_of(topic, index).high_watermark)
+            if opened.leader in self._activity.nodes:  # rate() would take a guess that is too low for a reset
+                self._add(CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(OLDEST_OFFSET, labels, partition.log_start_offset)
             self._add(LEADER, labels, opened.leader)
             self._add(LEADER_IS_PREFERRED, labels, 1)
@@ -126,6 +143,9 @@ class KafkaMetrics:
             end = self._activity.end_of(topic, index)
             add("open", partition.open.members, end.high_watermark - partition.open.first_offset, end.size_bytes)
             yield
+        writable = held["open"][0]
+        self._add(AT_MIN_ISR, f'topic="{topic.name}"', writable)
+        self._add(UNDER_MIN_ISR, f'topic="{topic.name}"', len(topic.partitions) - writable)
         for state, sums in held.items():
             for metric, value in zip((TOPIC_SEGMENTS, TOPIC_ENTRIES, TOPIC_BYTES), sums, strict=True):
                 self._add(metric, f'state="{state}",topic="{escaped(topic.name)}"', value)
@@ -133,38 +153,27 @@ class KafkaMetrics:
     def _add_group(self, group: GroupActivity) -> Steps[None]:
         group_id = escaped(group.group_id)
         self._add(GROUP_MEMBERS, f'consumergroup="{group_id}"', len(group.members))
+        self._add(GROUP_GENERATION, f'consumergroup="{group_id}"', group.generation)
         for committed in group.committed:
             topic = self._image.topics_by_name.get(committed.topic)
             if topic is None:
                 continue  # it has just been deleted
             name, lag_sum = escaped(topic.name), 0
-            unread: list[RecordPlace] = []
             room = self._take_room("group_partitions", len(committed.indexes))
             for place, (index, offset) in enumerate(zip(committed.indexes, committed.offsets, strict=True)):
                 if index >= len(topic.partitions):
                     continue
                 # a group may have committed more than the partition's leader had when it told how far it was
-                lag = max(0, self._activity.end_of(topic, index).high_watermark - offset)
+                lag = max(0, self._activity.high_watermark(topic, index) - offset)
                 lag_sum += lag
                 if place < room:
                     labels = f'consumergroup="{group_id}",partition="{index}",topic="{name}"'
                     self._add(GROUP_OFFSET, labels, offset)
                     self._add(GROUP_LAG, labels, lag)
-                    if lag:
-                        unread.append(RecordPlace(topic.id, index, offset))
                 yield
             labels = f'consumergroup="{group_id}",topic="{name}"'
             self._add(GROUP_OFFSET_SUM, labels, sum(committed.offsets))
             self._add(GROUP_LAG_SUM, labels, lag_sum)
-            self._unread[labels] = unread
-
-    async def _add_ages(self) -> None:
-        """How old the oldest unread record of each group and topic is, if all leaders can tell."""
-        times = await self._activity.record_times(place for unread in self._unread.values() for place in unread)
-        for labels, unread in self._unread.items():
-            if all(place in times for place in unread):
-                oldest_ms = min((times[place] for place in unread), default=self._now_ms)
-                self._add(GROUP_LAG_SECONDS, labels, max(0, self._now_ms - oldest_ms) / 1000)
 
 
 def escaped(value: str) -> str:

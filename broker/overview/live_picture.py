@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import logging
 from collections.abc import AsyncGenerator, Callable
@@ -31,12 +32,15 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
+    from walrusmq.broker.overview.lag import Lag, LagWatch
     from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
 
 logger = logging.getLogger("walrusmq.overview")
 
 TICK_S = 1.0
+TICKS_PER_LAG = 5
+"""Lag in seconds takes reads from disk, so it is measured less often."""
 MAX_PARTITIONS = 5_000
 """Partitions in a picture; of more topics the page tells the number."""
 MAX_GROUPS = 500
@@ -56,6 +60,7 @@ class LivePicture:
         image: ClusterImage,
         settings: Settings,
         activity: ClusterActivity,
+        lag: LagWatch,
         turns: Turns,
         controller: Callable[[], int],
     ) -> None:
@@ -64,6 +69,8 @@ class LivePicture:
         self._image = image
         self._settings = settings
         self._activity = activity
+        self._lag = lag
+        self._lags: list[Lag] = []
         self._turns = turns
         self._controller = controller
         self.viewers = 0
@@ -121,20 +128,22 @@ class LivePicture:
 
     async def _tick(self) -> None:
         loop = asyncio.get_running_loop()
-        while True:
+        for tick in itertools.count():
             began_s = loop.time()
             async with self._one_by_one:
                 try:
-                    await self._draw()
+                    await self._draw(tick)
                 except Exception:
                     logger.exception("couldn't update the overview page")
                 is_next, self._is_next = self._is_next, asyncio.Event()
                 is_next.set()
             await asyncio.sleep(max(0.0, began_s + TICK_S - loop.time()))
 
-    async def _draw(self) -> None:
+    async def _draw(self, tick: int) -> None:
         """Find what has changed."""
         ends = await self._activity.refresh()
+        if tick % TICKS_PER_LAG == 0:
+            self._lags = await self._lag.measure(self._activity)
         groups = self._changed_groups()
         if self._topics is not self._image.topics or self._has_other_topics:
             self._choose_topics()
@@ -184,7 +193,7 @@ class LivePicture:
         return {
             "time": time(),
             "problems": problems(image, activity, controller),
-            "warnings": warnings(activity),
+            "warnings": warnings(activity, self._lags),
             "groupsLeftOut": self._groups_left_out,
             "nodes": [self._node(node_id, controller) for node_id in sorted(image.nodes)],
         }

@@ -49,6 +49,7 @@ class OwnActivity:
         warnings: Callable[[], list[str]],
     ) -> None:
         """``coordinator`` gives None while there are no groups; the others give the lines of ``/readyz``."""
+        self._node = node
         self._led = node.led
         self._store = node.store
         self._listener = listener
@@ -69,8 +70,8 @@ class OwnActivity:
         return {DescribeActivityRequest: activity, DescribeRecordTimesRequest: record_times}
 
     async def record_times(self, request: DescribeRecordTimesRequest) -> DescribeRecordTimesResponse:
-        """When records of partitions that this node leads were written."""
-        return await describe_record_times(request, self._led, self._store.files, self._turns)
+        """When records that this node holds were written."""
+        return await describe_record_times(request, self._node)
 
     async def describe(self) -> DescribeActivityResponse:
         """How far this node's partitions and groups are now."""
@@ -121,6 +122,7 @@ def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivit
     return GroupActivity(
         group_id=group.group_id,
         state=group.state.value,
+        generation=group.generation,
         members=[
             GroupMember(client_id=member.client_id, client_host=member.client_host) for member in group.members.values()
         ],

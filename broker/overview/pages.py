@@ -15,6 +15,7 @@ from urllib.parse import parse_qs
 
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
+from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.last_records import LastRecords, may_read
 from walrusmq.broker.overview.live_picture import LivePicture, client_address
 from walrusmq.broker.runtime.tasks import SharedWork
@@ -61,8 +62,9 @@ class OverviewPages:
         def new_activity() -> ClusterActivity:
             return ClusterActivity(node.me, node.image, own, node.cluster.ask)
 
+        self._lag = LagWatch(node)
         self._picture = LivePicture(
-            node.me, node.image, node.settings, new_activity(), node.turns, lambda: node.proposer.log.leader
+            node.me, node.image, node.settings, new_activity(), self._lag, node.turns, lambda: node.proposer.log.leader
         )
         self._scraped = new_activity()
         """The picture counts what has changed since it asked last, so scrapes ask for themselves."""
@@ -105,9 +107,7 @@ class OverviewPages:
 
     async def _kafka_metrics(self) -> HttpResponse:
         await self._scraped.refresh()
-        metrics = KafkaMetrics(
-            self._image, self._scraped, self._node.clock.now_ms(), self._node.settings.metrics_partitions
-        )
+        metrics = KafkaMetrics(self._image, self._scraped, await self._lag.measure(self._scraped), self._node.settings)
         return HttpResponse(200, await metrics.render(self._node.turns), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest) -> HttpResponse:

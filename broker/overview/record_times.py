@@ -1,7 +1,9 @@
-"""When records were written: a leader looks at the batch that holds a record, and unpacks nothing."""
+"""When records were written: the node that holds a record looks at its batch, and unpacks nothing."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError
@@ -12,37 +14,57 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.segments.held_segments import HeldSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.runtime.turns import Turns
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.metadata.image_parts import PartitionImage
+    from walrusmq.segments.facts import SealedSegment
     from walrusmq.segments.files import Files
     from walrusmq.segments.partition import Partition
+    from walrusmq.segments.store import SegmentStore
 
 
-async def describe_record_times(
-    request: DescribeRecordTimesRequest, led: LedPartitions, files: Files, turns: Turns
-) -> DescribeRecordTimesResponse:
-    """Answer for the partitions that this node leads."""
+MAX_HELD_READS = 64
+"""Reads per request from segments of partitions that other nodes lead. Each takes a thread, and may open a file."""
+
+
+async def describe_record_times(request: DescribeRecordTimesRequest, node: Services) -> DescribeRecordTimesResponse:
+    """The largest timestamp of the batch at each offset."""
     response = DescribeRecordTimesResponse()
-    async for topic_id, index, offset in turns.each(
-        zip(request.topic_ids, request.indexes, request.offsets, strict=False)
-    ):
-        partition = led.get(topic_id, index)
-        response.timestamps.append(UNKNOWN_TIME if partition is None else time_of(partition, offset, files))
+    held_reads = 0
+    places = zip(request.topic_ids, request.indexes, request.offsets, strict=False)
+    async for topic_id, index, offset in node.turns.each(places):
+        timestamp = UNKNOWN_TIME
+        topic = node.image.topics.get(topic_id)
+        if topic is not None and 0 <= index < len(topic.partitions):
+            offset = max(offset, topic.partitions[index].log_start_offset)
+            facts = sealed_at(topic.partitions[index], offset)
+            is_here = facts is None or node.store.holds(facts)
+            if is_here and (partition := node.led.get(topic_id, index)) is not None:
+                timestamp = _time_in_led(partition, offset, node.store.files)
+            elif is_here and facts is not None and held_reads < MAX_HELD_READS:
+                held_reads += 1
+                timestamp = await _time_in_held(HeldSegment(topic.name, topic_id, index, facts), offset, node.store)
+        response.timestamps.append(timestamp)
     return response
 
 
-def time_of(partition: Partition, offset: int, files: Files) -> int:
-    """The largest timestamp of the batch with this offset.
+def sealed_at(partition: PartitionImage, offset: int) -> SealedSegment | None:
+    """The sealed segment with the first record at or after an offset; None if that is in the open one."""
+    place = bisect_right(partition.sealed, offset, key=attrgetter("end_offset"))
+    return partition.sealed[place] if place < len(partition.sealed) else None
 
-    If another node holds its segment, this is the largest timestamp of the segment: nobody is asked.
-    """
-    offset = max(offset, partition.log_start_offset)
-    if offset < partition.log.facts.first_offset:
-        facts = partition.chain.sealed[max(partition.chain.at_offset(offset), 0)]
-        if not partition.chain.holds(facts):
-            return facts.max_timestamp
+
+async def _time_in_held(held: HeldSegment, offset: int, store: SegmentStore) -> int:
+    try:
+        stretch = await store.read_held(held, max(offset, held.facts.first_offset), 1)
+        return parse_header(stretch.records).max_timestamp
+    except (KafkaError, OSError):
+        return UNKNOWN_TIME
+
+
+def _time_in_led(partition: Partition, offset: int, files: Files) -> int:
     try:
         found = partition.read(offset, 1, minimum_one=True)
         if not isinstance(found, FileRegion):

@@ -114,7 +114,10 @@ class CompactionRounds:
             return
         self._cleaned_offsets[partition] = cleaned_offset = max(newest.end_offset, due.cleaned_offset)
         await self._run_aside(partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset))
+        old_bytes = _bytes_before(before, cleaned_offset)
+        new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
         self._metrics.compactions += 1
+        self._metrics.compaction_bytes += max(0, old_bytes - new_bytes)
         if newest.unread:
             logger.warning(
                 "%s: compaction kept %d batches that it can't read; the last is at %s",
@@ -127,8 +130,8 @@ class CompactionRounds:
             partition,
             cleaned_offset,
             self._clock.monotonic() - began_s,
-            _bytes_before(before, cleaned_offset),
-            _bytes_before(partition.chain.sealed, cleaned_offset),
+            old_bytes,
+            new_bytes,
         )
 
     def _files_of(self, partition: Partition, rules: Compaction) -> CompactedFiles:

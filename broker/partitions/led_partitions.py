@@ -18,6 +18,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
 )
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.partitions.topic_traffic import TopicTraffic
 from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import (
@@ -63,7 +64,7 @@ class LedPartitions:
 
     __slots__ = (
         "_configs", "_hand_overs", "_image", "_me", "_rollovers", "_settings", "_store", "_tasks", "_turns", "by_id",
-        "by_name",
+        "by_name", "traffic",
     )  # fmt: skip
 
     def __init__(
@@ -88,6 +89,7 @@ class LedPartitions:
         """By what topics have set themselves: those that have the same share them."""
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
+        self.traffic = TopicTraffic()
 
     @property
     def appends(self) -> AppendQueue:
@@ -238,6 +240,7 @@ class LedPartitions:
             topic.name, topic.id, index, self._log_config(topic), image.sealed, image.open, image.log_start_offset
         )
         partition.on_full = self._rollovers.begin
+        self.traffic.opened(partition, self._settings.metrics_partitions)
         partitions = self.by_id.get(topic.id)
         if partitions is None:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
@@ -248,6 +251,7 @@ class LedPartitions:
         opened = self.by_id.get(topic.id, {})
         elsewhere = [index for index in range(len(topic.partitions)) if index not in opened]
         self._close_topic(topic.id)
+        self.traffic.forget(topic.name)
         for index in elsewhere:
             self._store.remove(topic.id, index)  # this node may hold segments of it
 
@@ -258,7 +262,12 @@ class LedPartitions:
         store = self._store
         # an image that was replaced as a whole may be older: only a recorded deletion takes the files
         let_go = store.remove if topic_id in self._image.deleted_topics else store.set_aside
-        self._for_each(partitions, lambda partition: let_go(topic_id, partition.index), "closing a topic")
+
+        def close(partition: Partition) -> None:
+            self.traffic.closed(partition)
+            let_go(topic_id, partition.index)
+
+        self._for_each(partitions, close, "closing a topic")
 
     def _for_each(self, partitions: list[Partition], do: Callable[[Partition], None], name: str) -> None:
         """Do something with the first of them now, and with the rest in turns: there may be thousands."""
@@ -300,12 +309,15 @@ class LedPartitions:
         """Another node leads the partition from now on."""
         partitions = self.by_id[partition.topic_id]
         del partitions[partition.index]
+        self.traffic.closed(partition)
         if not partitions:
             del self.by_id[partition.topic_id], self.by_name[partition.topic]
         self._store.release(partition.topic_id, partition.index)
 
     def _opened_next(self, partition: Partition, segment: OpenSegment, sealed: SealedSegment) -> None:
+        self.traffic.closed(partition)
         partition.open_next(segment, sealed)
+        self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 
     def _log_start_moved(self, command: MoveLogStart, dropped: tuple[SealedSegment, ...]) -> None:

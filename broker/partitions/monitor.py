@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
+    from walrusmq.metrics import Metrics
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.monitor")
@@ -38,6 +39,7 @@ class Monitor:
         proposer: Proposer,
         led: LedPartitions,
         rollovers: Rollovers,
+        metrics: Metrics,
     ) -> None:
         self._settings = settings
         self._clock = clock
@@ -45,6 +47,7 @@ class Monitor:
         self._proposer = proposer
         self._led = led
         self._rollovers = rollovers
+        self._metrics = metrics
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -111,9 +114,13 @@ class Monitor:
             self._rollovers.begin(partition, "age")
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:
+        sizes = [facts.size_bytes for facts in partition.chain.sealed if facts.end_offset <= offset]
         try:
             await self._proposer.propose(
                 MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
             )
         except KafkaError as error:
             logger.warning("%s: retention couldn't move the log's start to %d: %s", partition, offset, error)
+        else:
+            self._metrics.retention_segments += len(sizes)
+            self._metrics.retention_bytes += sum(sizes)

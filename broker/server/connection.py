@@ -26,7 +26,7 @@ from walrusmq.broker.server.request_memory import (
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 if TYPE_CHECKING:
-    from walrusmq.broker.server.dispatcher import Dispatcher
+    from walrusmq.broker.server.dispatcher import Dispatching
     from walrusmq.broker.server.handling import Repeated, RequestContext
     from walrusmq.broker.server.listener import Listener
 
@@ -46,7 +46,6 @@ class Connection(asyncio.BufferedProtocol):
 
     __slots__ = (
         "_backlog",
-        "_dispatcher",
         "_frame",
         "_frame_have",
         "_frame_need",
@@ -59,6 +58,7 @@ class Connection(asyncio.BufferedProtocol):
         "_transport",
         "client_id_bytes",
         "context",
+        "dispatcher",
         "is_closing",
         "last_request_at",
         "last_waited_at",
@@ -74,10 +74,10 @@ class Connection(asyncio.BufferedProtocol):
         "when_lost",
     )
 
-    def __init__(self, listener: Listener, dispatcher: Dispatcher) -> None:
+    def __init__(self, listener: Listener, dispatcher: Dispatching) -> None:
         self._listener = listener
         self._metrics = listener.metrics
-        self._dispatcher = dispatcher
+        self.dispatcher = dispatcher
         self.memory = listener.memory
         self._transport: asyncio.Transport | None = None
         self.outgoing = Outgoing(self, listener.metrics)
@@ -164,7 +164,7 @@ class Connection(asyncio.BufferedProtocol):
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
                 self._take(view, count)
                 return
-            self._dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or behind it
+            self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or behind it
             if outgoing.parts:
                 self._listener.send_soon(self)
         except MemoryError:
@@ -211,7 +211,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._is_parsing = False
                 outgoing.flush()
                 return
-            self._dispatcher.handle(self, view, position + PREFIX_BYTES, frame_end)
+            self.dispatcher.handle(self, view, position + PREFIX_BYTES, frame_end)
             if self._is_ending:
                 self._is_parsing = False
                 return

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import (
@@ -49,6 +49,12 @@ NewContext = Callable[["Connection", int, str | None], RequestContext]
 """Makes the context that handlers get, from a connection, an API version and a client id."""
 NewRoute = Callable[[str, int, int], Route]
 """Makes a route from a handler's module, an API key and a version. A test kit's may put faults before the handler."""
+
+
+class Dispatching(Protocol):
+    """What a connection hands its requests to: the dispatcher, or a tracer in front of it."""
+
+    def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None: ...
 
 
 class Dispatcher:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -17,16 +17,26 @@ if TYPE_CHECKING:
 
 EXPORTER_MODULE = "walrusmq.metrics.exporter"
 
+BeforeScrape = Callable[[], Awaitable[None]]
+"""Updates the metrics that take more than one turn of the event loop."""
+
 
 def node_pages(
-    metrics: Metrics, unready: Callable[[], list[str]], warnings: Callable[[], list[str]]
+    metrics: Metrics,
+    unready: Callable[[], list[str]],
+    warnings: Callable[[], list[str]],
+    before_scrape: BeforeScrape | None = None,
 ) -> dict[str, Page]:
     """The pages of one node, by path.
 
     ``unready`` says why clients can't be served, a line each; none: they can. ``warnings`` are lines about what a
     person should look at though clients are served.
     """
-    return {"/metrics": MetricsPage(metrics), "/healthz": health, "/readyz": Readiness(unready, warnings)}
+    return {
+        "/metrics": MetricsPage(metrics, before_scrape),
+        "/healthz": health,
+        "/readyz": Readiness(unready, warnings),
+    }
 
 
 class MetricsPage:
@@ -35,7 +45,8 @@ class MetricsPage:
     All who ask in one turn of the loop get the same text: many scrapers cost hardly more than one.
     """
 
-    def __init__(self, metrics: Metrics) -> None:
+    def __init__(self, metrics: Metrics, before_scrape: BeforeScrape | None = None) -> None:
+        self._before_scrape = before_scrape
         self._metrics = metrics
         self._exporter: Exporter | None = None
         self._scrapes = SharedWork()
@@ -51,6 +62,8 @@ class MetricsPage:
             from walrusmq.metrics.exporter import Exporter
 
             exporter = self._exporter = Exporter(self._metrics)
+        if self._before_scrape is not None:
+            await self._before_scrape()
         body, content_type = exporter.render(accept)
         return HttpResponse(200, body, content_type)
 

@@ -20,7 +20,7 @@ from walrusmq.consensus.transport.listening import close_soon, has_closed
 
 if TYPE_CHECKING:
     from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.server.dispatcher import Dispatcher
+    from walrusmq.broker.server.dispatcher import Dispatching
     from walrusmq.metrics.counters import Metrics
 
 logger = logging.getLogger("walrusmq.listener")
@@ -70,7 +70,7 @@ class Listener:
     def __init__(
         self,
         name: str,
-        dispatcher: Dispatcher,
+        dispatcher: Dispatching,
         limits: ConnectionLimits,
         max_frame_bytes: int,
         clock: Clock,
@@ -84,7 +84,7 @@ class Listener:
         self.memory = RequestMemory(limits.buffered_bytes)
         self.connections: set[Connection] = set()
         self.loop: asyncio.AbstractEventLoop
-        self._dispatcher = dispatcher
+        self.dispatcher = dispatcher
         self._by_address: Counter[str] = Counter()
         self._socket: socket.socket | None = None
         self._server: asyncio.Server | None = None
@@ -121,7 +121,7 @@ class Listener:
         self.loop = asyncio.get_running_loop()
         # if it started to serve at once, it would suspend first, and a cancelled caller couldn't close it
         self._server = await self.loop.create_server(
-            lambda: Connection(self, self._dispatcher),
+            lambda: Connection(self, self.dispatcher),
             sock=self._socket,
             backlog=ACCEPTS_PER_TURN,
             start_serving=False,

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from walrusmq.protocol.frames import FileRegion
 
 if TYPE_CHECKING:
+    from walrusmq.broker.server.tracing import Traces
     from walrusmq.metrics.counters import Metrics
 
 #: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
@@ -97,6 +98,7 @@ class Outgoing:
         "is_turn_due",
         "parts",
         "slots",
+        "traces",
         "unanswered_bytes",
     )
 
@@ -117,6 +119,8 @@ class Outgoing:
         self.is_paused = False
         #: Whether the next turn of the event loop goes on with the rest.
         self.is_turn_due = False
+        #: Set while requests are traced. Then `fill`, `flush`, `pump` and `clear` report to it (see `tracing`).
+        self.traces: Traces | None = None
 
     def begin(self, transport: asyncio.Transport, socket_fd: int, loop: asyncio.AbstractEventLoop) -> None:
         """Send to this socket from now on."""

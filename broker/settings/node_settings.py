@@ -121,7 +121,7 @@ class Settings:
         Integer(0, MAX_INT32),
         10_000,
         "The maximum number of topic partitions, and of consumer group partitions, with their own series in "
-        "/metrics/kafka. Totals always include every partition.",
+        "/metrics/kafka. It also limits the topics in /metrics. Totals always include every partition.",
         is_changeable=True,
     )
 
@@ -401,6 +401,16 @@ class Settings:
         Choice("debug", "info", "warning", "error"),
         "info",
         "The lowest level of messages that are logged to standard error.",
+    )
+    log_format: Literal["text", "json"] = ours(
+        Choice("text", "json"), "text", "The format of the log: key=value pairs (shorter on a terminal), or JSON lines."
+    )
+    slow_request_ms: int = ours(
+        Integer(-1),
+        -1,
+        "Log requests that take at least this long, and where their time went. -1: off. While it is on, each request "
+        "costs more CPU.",
+        is_changeable=True,
     )
     ready_file: str | None = ours(
         Text("a file"),

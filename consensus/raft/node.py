@@ -57,6 +57,8 @@ class RaftNode:
         self.snapshot = snapshot
         self.term, self.vote = hard_state
         self.role = Role.FOLLOWER
+        self.elections = 0
+        """How often this node has stood for election."""
         self.leader = NOBODY
         self.commit = snapshot.last_index
         self._random = random
@@ -371,6 +373,7 @@ class RaftNode:
         self.term += 1
         self.vote = self.node_id
         self.role = Role.CANDIDATE
+        self.elections += 1
         self.leader = NOBODY
         self._votes.clear()
         self._refusals.clear()

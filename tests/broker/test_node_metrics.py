@@ -1,40 +1,67 @@
-"""What two nodes that talk count, as a scrape shows it."""
+"""The numbers on ``/metrics`` are those of what happened."""
 
 from __future__ import annotations
 
-import asyncio
+from pathlib import Path
 
-from support.raft_samples import answer
-from support.transports import Node, cluster, stop_all
-from support.waiting import until
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+from support.embedded import Wire, batch_of, create_topic, running_node
+from support.embedded_clusters import put, roll, three_nodes
+from support.live_events import get
 
-from walrusmq.broker.node_metrics import provide_transport_metrics
-from walrusmq.metrics import Metrics
+from walrusmq import Admin
+from walrusmq.broker.node import Node
+
+pytestmark = pytest.mark.asyncio
+
+VALUES = b"a", b"b", b"c"
+BATCH_BYTES = len(batch_of(*VALUES))
 
 
-def read(node: Node) -> dict[str, dict[tuple[str, ...], float]]:
-    metrics = Metrics("1.2.3", {}, {})
-    provide_transport_metrics(metrics, node.transport.counters)
-    return {metric.name: values for metric, values in metrics.read()}
+async def scraped(node: Node, name: str) -> dict[str, float]:
+    """The samples of a metric, by the value of its label."""
+    families = text_string_to_metric_families((await get(node, "/metrics"))[2])
+    samples = [sample for family in families for sample in family.samples if sample.name == f"walrus_{name}"]
+    return {"".join(sample.labels.values()): sample.value for sample in samples}
 
 
-def test_a_scrape_shows_what_goes_on_between_nodes() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        for number in range(3):
-            one.transport.send(2, answer(1, 2, number))
-        one.transport.send(9, answer(1, 9, 0))
-        await until(lambda: len(other.messages) == 3)
-        sender, receiver = read(one), read(other)
-        assert sender["walrus_internal_connections"] == {("dialed",): 3, ("accepted",): 3}
-        assert sender["walrus_raft_messages_sent_total"] == {(): 3}
-        assert sender["walrus_raft_messages_dropped_total"] == {("not_connected",): 1}
-        assert receiver["walrus_raft_messages_received_total"] == {(): 3}
-        assert receiver["walrus_internal_bytes_received_total"][()] > 0
-        assert sender["walrus_internal_bytes_sent_total"][()] > 0
-        await one.stop()
-        await until(lambda: read(other)["walrus_internal_connections_lost_total"] == {("closed",): 3})
-        assert read(one)["walrus_internal_connections"] == {("dialed",): 0, ("accepted",): 0}
-        await stop_all(list(nodes))
+async def test_each_node_counts_its_share_of_a_topic_whose_segments_travel(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, lease_ms=30_000) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t", retention_ms="-1")
+        for leader in (1, 2, 1, 1):
+            await roll(nodes, "t", leader)
+            await put(nodes, "t", *VALUES)
+        one, two, _ = nodes
+        assert await scraped(one, "topic_entries_appended_total") == {"t": 9}
+        assert await scraped(one, "topic_bytes_appended_total") == {"t": 3 * BATCH_BYTES}
+        assert await scraped(two, "topic_entries_appended_total") == {"t": 3}
+        assert await scraped(one, "held_entries") == {"open": 3, "sealed": 6}
+        assert await scraped(two, "held_bytes") == {"open": 0, "sealed": BATCH_BYTES}
+        assert await scraped(two, "segments") == {"open": 1, "sealed": 4, "unavailable": 0}
 
-    asyncio.run(story())
+
+async def test_topics_above_the_limit_share_a_series_and_deleted_ones_have_none(tmp_path: Path) -> None:
+    async with running_node(tmp_path, metrics_partitions=1) as node, Admin(node.bootstrap_servers) as admin:
+        for topic in "abc":
+            await admin.create_topic(topic)
+            await put([node], topic, *VALUES)
+        assert await scraped(node, "topic_entries_appended_total") == {"a": 3, "(other)": 6}
+        await admin.delete_topic("a")
+        assert await scraped(node, "topic_entries_appended_total") == {"(other)": 6}
+    async with running_node(tmp_path) as node:
+        await put([node], "b", *VALUES)
+        assert await scraped(node, "topic_bytes_appended_total") == {"b": BATCH_BYTES, "c": 0}
+
+
+async def test_syncs_and_retention_are_counted(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await scraped(node, "fsync_entries_count") == {"": 0}
+        for _ in range(2):
+            await put([node], "t", *VALUES)  # from 2023, so past their retention
+        assert await scraped(node, "fsync_entries_sum") == {"": 6}
+        assert await scraped(node, "fsync_duration_seconds_count") == {"": 2}
+        await roll([node], "t", 1)
+        await node.monitor.check_retention()
+        assert await scraped(node, "retention_removed_bytes_total") == {"": 2 * BATCH_BYTES}

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import shlex
 import sys
+from pathlib import Path
 
 import click
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.broker_process import BrokerProcess
 
+from walrusmq.cli import main
 from walrusmq.cli.log_lines import KeyValueFormatter, TerminalFormatter, log_to_stderr
 
 
@@ -67,3 +71,17 @@ def test_a_terminal_gets_short_lines_whose_colours_a_record_cant_change(monkeypa
     assert line != click.unstyle(line)
     monkeypatch.setenv("NO_COLOR", "1")
     assert "\x1b" not in TerminalFormatter().format(record("left"))
+
+
+def test_a_node_logs_only_json_and_slow_requests_only_on_demand(tmp_path: Path) -> None:
+    broker = BrokerProcess(tmp_path, {"log.format": "json"}).start()
+    try:
+        for line in ("produce t a", "node set slow.request.ms 0", "node set slow.request.ms --reset", "produce t b"):
+            assert main([*line.split(), "--bootstrap", broker.bootstrap]) == 0
+    finally:
+        broker.stop()
+    lines = [json.loads(line) for line in broker.log_text().splitlines()]
+    assert [line["listen"] for line in lines if " ready on " in line["message"]] == [broker.bootstrap]
+    slow = {line["api"]: line for line in lines if line["logger"] == "walrusmq.slow_requests"}
+    assert "Produce" not in slow
+    assert slow["ApiVersions"]["total_ms"] >= slow["ApiVersions"]["handling_ms"] >= 0

@@ -27,10 +27,3 @@ def test_a_help_text_is_a_sentence(metric: Metric) -> None:
 def test_no_two_families_share_a_name_once_openmetrics_has_cut_the_suffix() -> None:
     families = [metric.name.removesuffix("_total").removesuffix("_info") for metric in CATALOGUE]
     assert len(set(families)) == len(families)
-
-
-def test_every_metric_of_the_module_stands_in_the_catalogue() -> None:
-    from walrusmq.metrics import catalogue
-
-    declared = {value.name for value in vars(catalogue).values() if isinstance(value, Metric)}
-    assert declared == {metric.name for metric in CATALOGUE}

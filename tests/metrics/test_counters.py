@@ -59,7 +59,7 @@ def test_plain_counters_and_reasons_are_read_back(metrics: Metrics) -> None:
     metrics.count_rollover("entries")
     assert values(metrics, BYTES_RECEIVED) == {(): 61}
     assert values(metrics, CONNECTIONS_REFUSED) == {("limit",): 1}
-    assert values(metrics, ROLLOVERS) == {("entries",): 2}
+    assert values(metrics, ROLLOVERS).items() >= {("entries",): 2, ("age",): 0}.items()
 
 
 def test_the_version_is_a_label(metrics: Metrics) -> None:

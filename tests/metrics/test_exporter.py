@@ -21,9 +21,10 @@ def metrics() -> Metrics:
     metrics.count_error(0, 6)
     metrics.count_refusal("limit")
     metrics.count_rollover("entries")
+    metrics.count_phases("Produce", {"disk": 0.1})
     metrics.count_leases("granted", 1)
     for metric in metrics.missing():
-        metrics.provide(metric, lambda: 3)
+        metrics.provide(metric, lambda labels=metric.labels: {labels: 3})
     return metrics
 
 

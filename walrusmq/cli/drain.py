@@ -81,11 +81,18 @@ async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> Non
         raise Failed(f"node {node_id} is {node.state}: only a live node can hand over what it leads")
     if is_draining and not any(other.state == "live" for other in nodes.values() if other is not node):
         raise Failed(f"no other node could take over from node {node_id}")
-    change = AlterableConfig(
-        name=SETTING, config_operation=SET if is_draining else DELETE, value="true" if is_draining else None
-    )
+    await change_settings(node_id, {SETTING: "true" if is_draining else None}, admin)
+
+
+async def change_settings(node_id: int | None, values: dict[str, str | None], admin: Admin) -> None:
+    """Change settings of one node, or of all. A value of None resets its setting. Raises Failed."""
+    changes = [
+        AlterableConfig(name=name, config_operation=DELETE if value is None else SET, value=value)
+        for name, value in values.items()
+    ]
+    name = "" if node_id is None else str(node_id)
     request = IncrementalAlterConfigsRequest(
-        resources=[AlterConfigsResource(resource_type=BROKER, resource_name=str(node_id), configs=[change])]
+        resources=[AlterConfigsResource(resource_type=BROKER, resource_name=name, configs=changes)]
     )
     response: IncrementalAlterConfigsResponse = await admin.ask(request, node=node_id, version=VERSION)
     (outcome,) = response.responses

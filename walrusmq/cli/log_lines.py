@@ -1,7 +1,8 @@
-"""Log lines: key=value pairs (logfmt), one line for each record, or short and coloured on a terminal."""
+"""Log lines: key=value pairs (logfmt) or JSON, one line for each record, or short and coloured on a terminal."""
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 import sys
@@ -21,6 +22,10 @@ class KeyValueFormatter(logging.Formatter):
     """``time=… level=… logger=… message="…"``, then what ``extra`` gave, then the traceback of an exception."""
 
     def format(self, record: logging.LogRecord) -> str:
+        return " ".join(f"{name}={_quoted(str(value))}" for name, value in self.fields(record).items())
+
+    def fields(self, record: logging.LogRecord) -> dict[str, object]:
+        """What a line says, in its order."""
         moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         pairs: dict[str, object] = {
             "time": f"{moment}.{int(record.msecs):03}Z",
@@ -31,7 +36,14 @@ class KeyValueFormatter(logging.Formatter):
         pairs.update((name, value) for name, value in vars(record).items() if name not in _STANDARD)
         if record.exc_info:
             pairs["traceback"] = self.formatException(record.exc_info)
-        return " ".join(f"{name}={_quoted(str(value))}" for name, value in pairs.items())
+        return pairs
+
+
+class JsonFormatter(KeyValueFormatter):
+    """The same fields as one JSON object. Numbers stay numbers."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return json.dumps(self.fields(record), default=str)
 
 
 class TerminalFormatter(logging.Formatter):
@@ -53,10 +65,11 @@ class TerminalFormatter(logging.Formatter):
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
-def log_to_stderr(level: str) -> None:
-    """Log all messages of at least this level to standard error: short on a terminal, as pairs elsewhere."""
+def log_to_stderr(level: str, log_format: str = "text") -> None:
+    """Log all messages of at least this level to standard error. Text is short on a terminal, and pairs elsewhere."""
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(TerminalFormatter() if sys.stderr.isatty() else KeyValueFormatter())
+    text = TerminalFormatter() if sys.stderr.isatty() else KeyValueFormatter()
+    handler.setFormatter(JsonFormatter() if log_format == "json" else text)
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())

@@ -36,10 +36,31 @@ node_id = click.argument("node_id", type=int, metavar="ID")
 
 @click.group("node", cls=Group)
 def node() -> None:
-    """Drain a node, remove it, or recover one that has lost its cluster.
+    """Change the settings of nodes, or drain, remove or recover one.
 
     `walrusmq nodes` shows the nodes with their ids.
     """
+
+
+@node.command("set", examples="walrusmq node set slow.request.ms 100\nwalrusmq node set slow.request.ms --reset")
+@click.argument("setting")
+@click.argument("value", required=False)
+@click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
+@json_option
+@bootstrap_option
+async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
+    """Change a setting of all nodes while they run.
+
+    The change outlasts restarts.
+    """
+    from walrusmq.cli.drain import change_settings
+    from walrusmq.client.admin import Admin
+
+    if reset == (value is not None):
+        raise click.UsageError("give either a value or --reset")
+    async with Admin(bootstrap) as admin:
+        await change_settings(None, {setting: value}, admin)
+    show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
 
 
 @node.command("drain")

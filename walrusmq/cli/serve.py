@@ -53,7 +53,7 @@ def serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
 
     It is one node with one data folder, for any Kafka client.
     """
-    log_to_stderr(settings.log_level)
+    log_to_stderr(settings.log_level, settings.log_format)
     return asyncio.run(_serve(settings, as_json, stop_at_eof))
 
 
@@ -63,7 +63,7 @@ async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
         if ready_file:
             ready_file.prepare()
     except OSError as error:
-        return _fail_to_write(ready_file, error)
+        return _fail_to_write(settings, error)
     # This imports most of the code. Mistakes in the settings are reported sooner without it.
     from walrusmq.broker.node import Node
 
@@ -98,8 +98,12 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
         if ready_file:
             ready_file.write(dataclasses.asdict(_readiness(node)))
     except OSError as error:
-        return _fail_to_write(ready_file, error)
-    say(json.dumps(dataclasses.asdict(_readiness(node))) if as_json else _start_line(node))
+        return _fail_to_write(node.settings, error)
+    readiness = dataclasses.asdict(_readiness(node))
+    if node.settings.log_format == "json" and not as_json:  # container runtimes mix standard output into the log
+        logger.info("%s", _start_line(node), extra=readiness)
+    else:
+        say(json.dumps(readiness) if as_json else _start_line(node))
     collect_garbage_quickly()
     allocator = asyncio.get_running_loop().call_later(ALLOCATOR_DELAY_S, keep_freed_memory)
     try:
@@ -195,7 +199,7 @@ def _explain(error: Exception, settings: Settings) -> int:
     from walrusmq.cli.start_errors import explain
 
     logger.debug("the start failed", exc_info=error)
-    _fail(explain(error, settings))
+    _fail(explain(error, settings), settings)
     return _code_for(error)
 
 
@@ -205,11 +209,14 @@ def _code_for(error: BaseException | None) -> int:
     return REMOVED if isinstance(error, RemovedFromCluster) else FAILED
 
 
-def _fail_to_write(ready_file: JsonFile | None, error: OSError) -> int:
-    assert ready_file is not None
-    return _fail(f"can't write the ready file {ready_file.path} (setting ready.file): {error.strerror or error}")
+def _fail_to_write(settings: Settings, error: OSError) -> int:
+    why = error.strerror or error
+    return _fail(f"can't write the ready file {settings.ready_file} (setting ready.file): {why}", settings)
 
 
-def _fail(message: str) -> int:
-    print(f"walrusmq serve: {message}", file=sys.stderr)
+def _fail(message: str, settings: Settings) -> int:
+    if settings.log_format == "json":
+        logger.error("%s", message)
+    else:
+        print(f"walrusmq serve: {message}", file=sys.stderr)
     return FAILED

@@ -51,6 +51,7 @@ class GroupActivity:
 
     group_id: str = field(String, "0+")
     state: str = field(String, "0+")
+    generation: int = field(Int32, "0+")
     members: list[GroupMember] = field(Array(GroupMember), "0+")
     committed: list[GroupOffsets] = field(Array(GroupOffsets), "0+")
 

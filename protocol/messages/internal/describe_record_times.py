@@ -1,4 +1,4 @@
-"""DescribeRecordTimes: the leaders of partitions tell when records were written. The records stand in columns."""
+"""DescribeRecordTimes: a node says when records that it holds were written. The records are in columns."""
 
 from __future__ import annotations
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import leading, put, three_nodes
+from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
 
 from walrusmq import Admin, Producer
@@ -41,7 +42,7 @@ async def scrape(node: Node) -> tuple[str, Samples]:
 async def test_any_node_gives_the_offsets_leaders_and_lag_of_the_whole_cluster(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "orders", 3)
+            await create_topic(wire, "orders", 3, retention_bytes="5000000")
         for partition in range(3):
             await put(nodes, "orders", *[b"x"] * 10 * (partition + 1), partition=partition)
         async with Admin(nodes[0].bootstrap_servers) as admin:
@@ -54,6 +55,9 @@ async def test_any_node_gives_the_offsets_leaders_and_lag_of_the_whole_cluster(t
         assert pages[0][1] == pages[1][1] == pages[2][1]
         page, samples = pages[0]
         assert samples["kafka_brokers",] == 3
+        assert samples["kafka_topic_config", "retention.bytes", "orders"] == 5_000_000
+        assert samples["kafka_topic_config", "retention.ms", "orders"] == nodes[0].settings.log_retention_ms
+        assert samples["kafka_topic_config_info", "cleanup.policy", "orders", "delete"] == 1
         assert samples["kafka_topic_partitions", "orders"] == 3
         for index in range(3):
             where = str(index), "orders"
@@ -88,6 +92,28 @@ async def test_lag_in_seconds_is_the_age_of_the_oldest_unread_record(tmp_path: P
         await admin.reset_group("billing", {TopicPartition("orders", 0): 1})
         _, samples = await scrape(node)
         assert 2000 <= samples[LAG_SECONDS, "billing", "orders"] < 2100
+
+
+async def test_the_node_that_holds_a_record_tells_its_age_and_the_log_says_once_who_is_behind(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "walrusmq.groups")
+    async with three_nodes(tmp_path, lease_ms=30_000) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
+        await admin.create_topic("orders")
+        async with Producer(nodes[0].bootstrap_servers) as producer:
+            for age_s in (7200, 1):
+                await producer.send("orders", b"x", timestamp_ms=nodes[0].clock.now_ms() - age_s * 1000)
+        holder = leading(nodes, "orders")
+        await roll(nodes, "orders", holder.node_id % 3 + 1)
+        for committed, expected_s in ((0, 7200), (0, 7200), (2, 0)):
+            await admin.reset_group("billing", {TopicPartition("orders", 0): committed})
+            async with asyncio.timeout(30):  # a scrape doesn't wait for a node that stalls
+                while not 0 <= (await scrape(holder))[1].get((LAG_SECONDS, "billing", "orders"), -1) - expected_s < 100:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+    assert [line for line in caplog.messages if line.startswith("group ")] == [
+        "group billing is 2 hours behind in orders. None of its consumers is running.",
+        "group billing has caught up in orders",
+    ]
 
 
 async def test_the_number_of_series_is_bounded_and_sums_are_whole(tmp_path: Path) -> None:
@@ -138,13 +164,8 @@ async def test_names_are_escaped() -> None:
 
 
 def check_with_promtool(page: str) -> None:
-    """Prometheus' own linter has nothing to say, but for names that kafka_exporter has chosen."""
+    """Prometheus' own linter has nothing to say."""
     if shutil.which("promtool") is None:
         return
     done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False)
-    complaints = (done.stdout + done.stderr).splitlines()
-    assert [
-        line
-        for line in complaints
-        if not line.startswith(("kafka_consumergroup_current_offset_sum ", "kafka_consumergroup_lag_sum "))
-    ] == []
+    assert (done.returncode, done.stdout + done.stderr) == (0, "")

@@ -35,6 +35,7 @@ OTHER_TEXTS = {
     "log.message.timestamp.type": "LogAppendTime",
     "fsync": "never",
     "log.level": "debug",
+    "log.format": "json",
     "auto.leader.rebalance.enable": "false",
     "node.draining": "true",
     "ready.file": "/run/ready.json",

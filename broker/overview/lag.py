@@ -1,0 +1,97 @@
+"""How far consumer groups are behind in time, and the warnings about that for the page and the log."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.broker.overview.cluster_activity import RecordPlace
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.overview.cluster_activity import ClusterActivity
+
+logger = logging.getLogger("walrusmq.groups")
+
+BEHIND_S = 30
+"""A group is behind from this lag on. Clients commit every 5 seconds by default."""
+CAUGHT_UP_S = 15
+"""It has caught up below this lag. The gap keeps a group near the limit from filling the log."""
+MAX_BEHIND = 100
+"""Groups and topics that the log follows."""
+MAX_TIMED_PARTITIONS = 32
+"""Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
+MAX_TIMED_RECORDS = 10_000
+"""Reads for all groups together."""
+
+
+class Lag(NamedTuple):
+    """What a group hasn't read of a topic."""
+
+    group: str
+    topic: str
+    members: int
+    records: int
+    seconds: float = 0.0
+    """The age of the oldest unread record."""
+
+    def __str__(self) -> str:
+        cause = "Its consumers are too slow, or don't commit" if self.members else "None of its consumers is running"
+        return f"{self.group} is {_roughly(self.seconds)} behind in {self.topic}. {cause}."
+
+
+class LagWatch:
+    """Measures lag for scrapes and open pages. It logs when a group falls behind, and when it has caught up."""
+
+    def __init__(self, node: Services) -> None:
+        self._node = node
+        self._behind: set[tuple[str, str]] = set()
+
+    async def measure(self, activity: ClusterActivity) -> list[Lag]:
+        """The lag of each group in each topic, unless no node can tell the time of an unread record."""
+        unread = await self._unread(activity)
+        times = await activity.record_times(place for places in unread.values() for place in places)
+        now_ms = self._node.clock.now_ms()
+        self._behind &= {(lag.group, lag.topic) for lag in unread}
+        lags = []
+        async for lag, places in self._node.turns.each(unread.items()):
+            known = [times[place] for place in places if place in times]
+            if known or not lag.records:
+                lags.append(lag._replace(seconds=max(0, now_ms - min(known, default=now_ms)) / 1000))
+                self._log_change(lags[-1])
+        return lags
+
+    async def _unread(self, activity: ClusterActivity) -> dict[Lag, list[RecordPlace]]:
+        unread: dict[Lag, list[RecordPlace]] = {}
+        room = MAX_TIMED_RECORDS
+        read_topics = [(group, committed) for group in activity.groups() for committed in group.committed]
+        async for group, committed in self._node.turns.each(read_topics):
+            topic = self._node.image.topics_by_name.get(committed.topic)
+            if topic is None:
+                continue  # it has just been deleted
+            behind = [
+                (records, index, offset)
+                for index, offset in zip(committed.indexes, committed.offsets, strict=True)
+                if index < len(topic.partitions) and (records := activity.high_watermark(topic, index) - offset) > 0
+            ]
+            timed = sorted(behind, reverse=True)[: min(room, MAX_TIMED_PARTITIONS)]
+            room -= len(timed)
+            lag = Lag(group.group_id, topic.name, len(group.members), sum(records for records, _, _ in behind))
+            unread[lag] = [RecordPlace(topic.id, index, offset) for _, index, offset in timed]
+        return unread
+
+    def _log_change(self, lag: Lag) -> None:
+        key = lag.group, lag.topic
+        if key not in self._behind and lag.seconds >= BEHIND_S and len(self._behind) < MAX_BEHIND:
+            self._behind.add(key)
+            logger.warning("group %s", str(lag), extra=lag._asdict())
+        elif key in self._behind and lag.seconds < CAUGHT_UP_S:
+            self._behind.remove(key)
+            logger.info("group %s has caught up in %s", *key)
+
+
+def _roughly(seconds: float) -> str:
+    for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * unit_s:
+            return f"{seconds // unit_s:.0f} {unit}"
+    return f"{seconds:.0f} seconds"

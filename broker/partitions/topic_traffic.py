@@ -1,0 +1,54 @@
+"""How much this node has appended to each topic. Appends count nothing: the ends of the logs tell."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from walrusmq.segments.partition import Partition
+
+MAX_TOPICS = 250
+"""Topics with series of their own. A scrape writes them in one turn of the event loop."""
+OTHER_TOPICS = "(other)"
+"""The label for the sum of the rest. No topic can have this name."""
+
+
+@dataclass(slots=True)
+class Traffic:
+    """Counts since the node started."""
+
+    entries: int = 0
+    size_bytes: int = 0
+
+
+class TopicTraffic:
+    """Follows the partitions that this node leads."""
+
+    def __init__(self) -> None:
+        self.by_topic: dict[str, Traffic] = {}
+        self._counted: dict[Partition, tuple[Traffic, int, int]] = {}
+        """Where each partition is counted, and up to which offset and position."""
+
+    def opened(self, partition: Partition, max_topics: int) -> None:
+        """Count what is appended from now on."""
+        has_room = partition.topic in self.by_topic or len(self.by_topic) < min(max_topics, MAX_TOPICS)
+        traffic = self.by_topic.setdefault(partition.topic if has_room else OTHER_TOPICS, Traffic())
+        self._counted[partition] = traffic, partition.high_watermark, partition.high_position
+
+    def count(self, partition: Partition) -> None:
+        """Add what was appended since the last call. A failed sync shortens the log, but no counter goes back."""
+        if partition in self._counted:
+            traffic, offset, position = self._counted[partition]
+            traffic.entries += max(0, partition.high_watermark - offset)
+            traffic.size_bytes += max(0, partition.high_position - position)
+            self._counted[partition] = traffic, partition.high_watermark, partition.high_position
+
+    def closed(self, partition: Partition) -> None:
+        """The open segment has ended."""
+        self.count(partition)
+        del self._counted[partition]
+
+    def forget(self, topic: str) -> None:
+        """The topic was deleted."""
+        self.by_topic.pop(topic, None)
