@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from walrusmq.broker.cluster.answers import Answer
+    from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
@@ -117,6 +118,9 @@ class Node:
         self.proposer = Proposer(self.image, lambda: self.cluster.others_have_applied())
         self.listen_address: tuple[str, int] = ("", 0)
         self.http_address: tuple[str, int] = ("", 0)
+        #: Both are None without the setting ``gateway.listen``.
+        self.gateway: Gateway | None = None
+        self.gateway_address: tuple[str, int] | None = None
         self.is_serving = False
         #: Whether `stop` has returned while the disk still holds up the rest of it.
         self.is_stuck = False
@@ -256,6 +260,8 @@ class Node:
         with naming_setting("listen", settings.listen):
             self.listen_address = self.listener.bind(settings.listen.host, settings.listen.port)
         self._opened.push_async_callback(self._stop_listener)
+        if settings.gateway_listen is not None:
+            self._bind_gateway(settings.gateway_listen)
         await self._serve_http()
         await self.cluster.register(self.listen_address)
         await self._end_draining()
@@ -280,7 +286,8 @@ class Node:
         self._expire_deadlines()
         self.loop_lag.start()
         self._opened.callback(self.loop_lag.stop)
-        await self.listener.accept()
+        for listener in self._listeners:
+            await listener.accept()
         self.is_serving = True
 
     async def stop(self) -> None:
@@ -308,7 +315,7 @@ class Node:
         Its files are as after a clean stop, unless the ``files`` that it was given refuse to be written by now.
         """
         self.life.is_killed = True
-        for connection in list(self.listener.connections):
+        for connection in [each for listener in self._listeners for each in listener.connections]:
             connection.abort()
         await self.stop()
 
@@ -320,6 +327,8 @@ class Node:
 
             await hand_on(self.led, self.rollovers, self._gathering, self.store, self.turns, self.clock.now_ms())
         self.is_serving = False
+        if self.gateway is not None:  # first, because its requests need the node's own port
+            await self.gateway.stop(self._answer_grace_s() / 2)
         self.listener.stop_accepting()
         self.services.end_waits()
         await self._dispatcher.finish(self._answer_grace_s())
@@ -367,7 +376,10 @@ class Node:
         logger.error("%s", RemovedFromCluster(self.node_id))
         self.is_serving = False
         self.services.end_waits()
-        self._withdrawing = asyncio.get_running_loop().create_task(self.listener.stop(STOP_GRACE_S), name="withdrawing")
+        self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
+
+    async def _close_ports(self) -> None:
+        await asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._listeners))
 
     def _expelled(self) -> None:
         """The node is no member of the cluster any more: whoever runs it stops it."""
@@ -380,7 +392,8 @@ class Node:
         """Go by the settings that the image has for all nodes and for this one."""
         configs = self.image.node_configs
         self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
-        self.listener.change_limits(_limits(self.settings))
+        for listener in self._listeners:
+            listener.change_limits(_limits(self.settings))
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
         if self.settings.slow_request_ms != self._slow_request_ms:
             self._slow_request_ms = self.settings.slow_request_ms
@@ -545,6 +558,17 @@ class Node:
         if not is_killed:
             await self.cluster.leave(FAREWELL_S)
         await self.log.stop()
+
+    @property
+    def _listeners(self) -> list[Listener]:
+        return [self.listener] if self.gateway is None else [self.listener, self.gateway]
+
+    def _bind_gateway(self, address: Address) -> None:
+        from walrusmq.broker.gateway.listener import Gateway
+
+        self.gateway = Gateway(self.services, self.listen_address, _limits(self.settings), new_metrics())
+        with naming_setting("gateway.listen", address):
+            self.gateway_address = self.gateway.bind(address.host, address.port)
 
     async def _stop_listener(self) -> None:
         await self.listener.stop(self._answer_grace_s())

@@ -16,7 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.runtime.clock import Clock
 from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback
+from walrusmq.broker.runtime.sockets import HostPort
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.types import NOBODY
@@ -27,7 +27,7 @@ logger = logging.getLogger("walrusmq.cluster")
 CLIENT_LISTENER = "CLIENT"
 """The one client listener's name. Clients never see it; nodes match each other's addresses by it."""
 NETWORK_ADDRESS = "NETWORK"
-"""The name under which a node that advertises a loopback address also registers where it is on the network."""
+"""The name under which a node that advertises another address also registers where it is on the network."""
 REGISTER_AGAIN_S = 0.2
 """How long until a registration that failed is tried again."""
 
@@ -136,7 +136,7 @@ class Registration:
         if advertised is None:
             return {CLIENT_LISTENER: reached_at}
         addresses = {CLIENT_LISTENER: (advertised.host, advertised.port)}
-        if is_loopback(advertised.host) and not is_loopback(reached_at[0]):
+        if reached_at != addresses[CLIENT_LISTENER]:
             addresses[NETWORK_ADDRESS] = reached_at
         return addresses
 

@@ -36,6 +36,8 @@ NOBODY = Leader(-1, -1)
 
 def node_addresses(context: Context) -> list[NodeAddress]:
     """The live nodes, by id, each where this client reaches it. A node that the client can't reach is left out."""
+    if only := context.only_broker():
+        return [only]
     found = []
     for node in context.node.image.live_nodes:
         address = address_of(node.id, context)
@@ -50,7 +52,7 @@ def address_of(node_id: int, context: Context) -> HostPort | None:
     A loopback address is told only to clients on this machine. Others, such as a client in another container, are told
     where the node is on the network.
     """
-    if node_id == context.node.me.node_id:
+    if node_id == context.node.me.node_id and not context.only_broker():
         return own_address(context)
     node, connection = context.node.image.nodes.get(node_id), context.connection
     address = None if node is None else node.listeners.get(connection.listener_name)
@@ -83,6 +85,8 @@ def own_address(context: Context) -> HostPort:
 def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]:
     """Where the client reaches these nodes, each once."""
     wanted = set(node_ids)
+    if only := context.only_broker():
+        return [only] if any(map(context.node.image.is_live, wanted)) else []
     return [address for address in node_addresses(context) if address.node_id in wanted]
 
 

@@ -79,6 +79,7 @@ def _unmet_expectation(request: ApiVersionsRequest, context: Context) -> ErrorCo
         return ErrorCode.NONE
     if request.cluster_id is None or request.node_id == UNCHECKED_NODE:
         return ErrorCode.INVALID_REQUEST
-    if (request.cluster_id, request.node_id) != (context.node.me.cluster_id, context.node.me.node_id):
+    broker = context.only_broker() or context.node.me
+    if (request.cluster_id, request.node_id) != (context.node.me.cluster_id, broker.node_id):
         return ErrorCode.REBOOTSTRAP_REQUIRED
     return ErrorCode.NONE

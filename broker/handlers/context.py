@@ -26,6 +26,7 @@ from walrusmq.segments.store import SegmentStore
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.groups.coordinator import GroupCoordinator
+    from walrusmq.broker.handlers.addresses import NodeAddress
     from walrusmq.broker.handlers.fetch import Fetch
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
@@ -88,3 +89,7 @@ class Context:
     def turns(self) -> Turns:
         """How a handler goes through what a long request names."""
         return self.node.turns
+
+    def only_broker(self) -> NodeAddress | None:
+        """The one broker that a gateway's client sees in place of the nodes; None for other clients."""
+        return None

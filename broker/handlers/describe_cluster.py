@@ -53,7 +53,7 @@ def _described(request: DescribeClusterRequest, context: Context) -> DescribeClu
             DescribeClusterBroker(broker_id=address.node_id, host=address.host, port=address.port, rack=address.rack)
             for address in addresses
         ]
-        + (_fenced(context) if request.include_fenced_brokers else []),
+        + (_fenced(context) if request.include_fenced_brokers and not context.only_broker() else []),
         cluster_authorized_operations=CLUSTER_OPERATIONS
         if request.include_cluster_authorized_operations
         else NOT_ASKED_FOR,

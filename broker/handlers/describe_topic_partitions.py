@@ -49,7 +49,9 @@ async def describe_topic_partitions(
         if names and names[0] == request.cursor.topic_name:
             first = request.cursor.partition_index
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
-    response = await _page(names, first, limit, context)
+    # segments name real nodes, so their partitions do too, even through a gateway
+    placements = Placements(image, None if request.include_segments else context.only_broker())
+    response = await _page(names, first, limit, placements, context)
     if request.include_segments:
         await _add_segments(response, context)
     return response
@@ -68,10 +70,10 @@ def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> Error
     return ErrorCode.NONE
 
 
-async def _page(names: list[str], first: int, limit: int, context: Context) -> DescribeTopicPartitionsResponse:
+async def _page(names: list[str], first: int, limit: int, placements: Placements, context: Context) -> DescribeTopicPartitionsResponse:
     """Up to ``limit`` partitions, those of ``names[0]`` from ``first`` on."""
     image = context.node.image
-    response, placements = DescribeTopicPartitionsResponse(), Placements(image)
+    response = DescribeTopicPartitionsResponse()
     left = limit
     async for name in context.turns.each(names):
         if left == 0:

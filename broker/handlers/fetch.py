@@ -48,10 +48,14 @@ TELLS_LEADER = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 READ_COMMITTED = 1
 #: A waiting fetch is answered after this at the latest, whatever a client asks for.
 MAX_WAIT_MS = 300_000
-
-
 #: A fetch of more partitions is looked at in turns.
 SHORT_PARTITIONS = 200
+#: A fetch with this client id waits only until the next request comes on its connection. A gateway waits on several
+#: nodes for one client, and needs all connections back as soon as one node has answered.
+GATEWAY_CLIENT_ID = "walrusmq-gateway"
+
+Wishes = tuple[list[WantedPartition], Session | None, bool]
+"""The partitions to read, the session, and whether the answer must name all of them."""
 
 
 @dataclass(slots=True)
@@ -160,7 +164,13 @@ class Fetch:
         self._timer = asyncio.get_running_loop().call_later(min(max_wait_ms, MAX_WAIT_MS) / 1000, self.end)
         self._context.node.waiting_fetches.add(self)
         self._context.connection.when_lost = self._client_left
+        if self._context.client_id == GATEWAY_CLIENT_ID:
+            self._context.connection.on_next_request(self._make_way)
         return self._deferred
+
+    def _make_way(self) -> None:
+        if self in self._context.node.waiting_fetches:
+            self.end()
 
     def _watch(self) -> Steps[None]:
         sizes = {id(wanted): len(data.records) for wanted, data in self._found if data.records}
@@ -324,7 +334,7 @@ class Fetch:
                     leaders.add(leader.node_id)
             if data.records:
                 self._watch_progress(wanted)
-            if session is not None and not self._must_tell(session, wanted, data):
+            if session is not None and not session.must_tell(wanted, data, self._session_is_new):
                 continue
             topic = topics.get(wanted.topic)
             if topic is None:
@@ -354,25 +364,6 @@ class Fetch:
                 with suppress(KafkaError):  # then there is nothing to look at any more
                     look_for_unreadable(partition, wanted.fetch_offset)
 
-    def _must_tell(self, session: Session, wanted: WantedPartition, data: PartitionData) -> bool:
-        """Whether an incremental answer must name this partition; remembers what it is told."""
-        is_news = (
-            self._session_is_new
-            or data.error_code != 0
-            or bool(data.records)
-            or data.diverging_epoch.epoch >= 0
-            or data.high_watermark != wanted.told_high_watermark
-            or data.log_start_offset != wanted.told_log_start_offset
-        )
-        if is_news:
-            wanted.told_high_watermark = -1 if data.error_code else data.high_watermark
-            wanted.told_log_start_offset = data.log_start_offset
-            if data.records and not self._session_is_new:
-                key = (wanted.topic, wanted.index)
-                if key in session.partitions:
-                    session.partitions.move_to_end(key)
-        return is_news
-
 
 def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:
     """Whether a session's client stands at the partition's end and knows all else that could be told of it."""
@@ -392,22 +383,31 @@ def release(found: list[tuple[WantedPartition, PartitionData]]) -> None:
 @handles(FetchRequest)
 def fetch(request: FetchRequest, context: Context) -> Any:
     """Answer a full fetch, or one within a session (KIP-227); regions of files go out uncopied."""
-    outcome: list[Any] = []
-    for _ in _begin(request, context, outcome):
-        pass
-    return outcome[0]
+    try:
+        partitions, session, is_full = at_once(wishes_of(request, context))
+    except KafkaError as error:
+        return _without_session(error, context)
+    return Fetch(request, context, partitions, session, is_full).begin(request.max_wait_ms)
 
 
 @handles_long(FetchRequest)
 async def fetch_in_turns(request: FetchRequest, context: Context) -> Any:
     """Do the same for a request that names many partitions."""
-    outcome: list[Any] = []
-    await context.turns.run(_begin(request, context, outcome))
-    return await outcome[0] if asyncio.iscoroutine(outcome[0]) else outcome[0]
+    try:
+        wishes = await context.turns.run(wishes_of(request, context))
+    except KafkaError as error:
+        return _without_session(error, context)
+    outcome = Fetch(request, context, *wishes).begin(request.max_wait_ms)
+    return await outcome if asyncio.iscoroutine(outcome) else outcome
 
 
-def _begin(request: FetchRequest, context: Context, outcome: list[Any]) -> Steps[None]:
-    """Put the response, or what will give one, into ``outcome``."""
+def _without_session(error: KafkaError, context: Context) -> FetchResponse:
+    context.node.metrics.count_error(FETCH_KEY, int(error.code))
+    return FetchResponse(error_code=int(error.code))
+
+
+def wishes_of(request: FetchRequest, context: Context) -> Steps[Wishes]:
+    """What a request asks for, once it has begun, changed or ended its session. Raises the errors of sessions."""
     uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_IDS
     sessions = context.node.fetch_sessions
     now_s = context.node.clock.monotonic()
@@ -431,18 +431,11 @@ def _begin(request: FetchRequest, context: Context, outcome: list[Any]) -> Steps
         session = None
         if request.session_epoch == INITIAL_EPOCH:
             session = sessions.create(named, uses_topic_ids, now_s, context.connection.peer_host)
-        outcome.append(Fetch(request, context, list(named.values()), session, True).begin(request.max_wait_ms))
-        return
+        return list(named.values()), session, True
     forgotten: list[PartitionKey] = []
     for gone in request.forgotten_topics_data:
         key = gone.topic_id if uses_topic_ids else gone.topic
         forgotten += [(key, index) for index in gone.partitions]
         yield
-    try:
-        session = sessions.advance(request.session_id, request.session_epoch, named, forgotten, uses_topic_ids, now_s)
-    except KafkaError as error:
-        context.node.metrics.count_error(FETCH_KEY, int(error.code))
-        outcome.append(FetchResponse(error_code=int(error.code)))
-        return
-    wanted = list(session.partitions.values()) if session is not None else []
-    outcome.append(Fetch(request, context, wanted, session, False).begin(request.max_wait_ms))
+    session = sessions.advance(request.session_id, request.session_epoch, named, forgotten, uses_topic_ids, now_s)
+    return list(session.partitions.values()) if session is not None else [], session, False

@@ -6,9 +6,13 @@ import random
 from collections import Counter, OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.topics import MAX_NAME_LENGTH
 from walrusmq.protocol.errors import FetchSessionIdNotFound, FetchSessionTopicIdError, InvalidFetchSessionEpoch
+
+if TYPE_CHECKING:
+    from walrusmq.protocol.messages.fetch import PartitionData
 
 FINAL_EPOCH = -1
 INITIAL_EPOCH = 0
@@ -49,6 +53,25 @@ class Session:
     last_used_s: float
     owner: str = ""
     """The address of its client."""
+
+    def must_tell(self, wanted: WantedPartition, data: PartitionData, is_full: bool) -> bool:
+        """Whether an answer must name this partition. If so, remember what the client is told."""
+        is_news = (
+            is_full
+            or data.error_code != 0
+            or bool(data.records)
+            or data.diverging_epoch.epoch >= 0
+            or data.high_watermark != wanted.told_high_watermark
+            or data.log_start_offset != wanted.told_log_start_offset
+        )
+        if is_news:
+            wanted.told_high_watermark = -1 if data.error_code else data.high_watermark
+            wanted.told_log_start_offset = data.log_start_offset
+            if data.records and not is_full:
+                key = (wanted.topic, wanted.index)
+                if key in self.partitions:
+                    self.partitions.move_to_end(key)
+        return is_news
 
 
 def has_illegal_name(wanted: Iterable[PartitionKey]) -> bool:

@@ -207,13 +207,13 @@ def _with_operations(topic: MetadataResponseTopic) -> MetadataResponseTopic:
 async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[MetadataResponseTopic]:
     """The topics' entries, which answers share and nobody changes: clients ask for the same ones again and again."""
     kept, image = context.node.metadata_entries, context.node.image
-    index, placements = image.applied_index, Placements(image)
+    index, placements = image.applied_index, Placements(image, context.only_broker())
     entries = []
     async for topic in context.turns.each(topics):
         entry = kept.get(topic.id)
         if entry is None:
             if image.applied_index != index:
-                index, placements = image.applied_index, Placements(image)
+                index, placements = image.applied_index, Placements(image, context.only_broker())
             entry = kept.keep(topic.id, _entry(topic, placements))
         entries.append(entry)
     return entries

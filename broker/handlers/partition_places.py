@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
+    from walrusmq.broker.handlers.addresses import NodeAddress
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 
 NO_LEADER = -1
@@ -25,10 +26,12 @@ class Placement(NamedTuple):
 class Placements:
     """Those of an image as it is now: one for all partitions on the same nodes, since thousands of them have few."""
 
-    __slots__ = ("_by_nodes", "_image")
+    __slots__ = ("_by_nodes", "_image", "_only_broker")
 
-    def __init__(self, image: ClusterImage) -> None:
+    def __init__(self, image: ClusterImage, only_broker: NodeAddress | None = None) -> None:
+        """With ``only_broker``, all partitions are shown to be there."""
         self._image = image
+        self._only_broker = only_broker
         self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], int], Placement] = {}
 
     def of(self, partition: PartitionImage) -> Placement:
@@ -41,10 +44,15 @@ class Placements:
 
     def _place(self, assigned: tuple[int, ...], members: tuple[int, ...], leader: int) -> Placement:
         is_led = self._image.is_live(leader)
+        offline = [node for node in assigned if not self._image.is_live(node)]
+        if self._only_broker is not None:
+            leader = self._only_broker.node_id
+            assigned = members = (leader,)
+            offline = [] if is_led else [leader]
         return Placement(
             error_code=ErrorCode.NONE if is_led else ErrorCode.LEADER_NOT_AVAILABLE,
             leader_id=leader if is_led else NO_LEADER,
             replica_nodes=list(assigned),
             isr_nodes=list(members),
-            offline_replicas=[node for node in assigned if not self._image.is_live(node)],
+            offline_replicas=offline,
         )

@@ -55,6 +55,7 @@ class Connection(asyncio.BufferedProtocol):
         "_is_reading",
         "_listener",
         "_metrics",
+        "_on_next_request",
         "_transport",
         "client_id_bytes",
         "context",
@@ -101,6 +102,7 @@ class Connection(asyncio.BufferedProtocol):
         self.is_closing = False
         #: Called when the connection is lost, so that a request that waits for records stops waiting.
         self.when_lost: Callable[[], None] | None = None
+        self._on_next_request: Callable[[], None] | None = None
         #: Whether no further request is handled: the connection is closed, or will be once earlier answers are sent.
         self._is_ending = False
         self._frame: Buffer | None = None
@@ -144,7 +146,7 @@ class Connection(asyncio.BufferedProtocol):
         self._listener.closed(self)
         if self.when_lost is not None:
             self.when_lost()
-        self.context = self.repeated = None  # they refer to the connection
+        self.context = self.repeated = self._on_next_request = None  # they refer to the connection
 
     def get_buffer(self, sizehint: int) -> memoryview:
         if self._frame is None:
@@ -304,6 +306,14 @@ class Connection(asyncio.BufferedProtocol):
         # a large request has a buffer that nobody else gets
         self._backlog = rest if len(rest) > LARGEST_POOLED_BYTES else memoryview(bytearray(rest))
         self._pause_reading()
+        if self._on_next_request is not None:
+            self.on_next_request(self._on_next_request)
+
+    def on_next_request(self, callback: Callable[[], None]) -> None:
+        """Call back once, when a request has to wait for an earlier one, or already does."""
+        self._on_next_request = callback if self._backlog is None else None
+        if self._backlog is not None:
+            self._listener.loop.call_soon(callback)
 
     def _forget_backlog(self) -> memoryview | None:
         backlog, self._backlog = self._backlog, None

@@ -94,6 +94,18 @@ class Settings:
         "that is 0.0.0.0. A loopback address, such as localhost:9092, applies only to clients on this machine or on "
         "this container's host. Other clients are treated as if it were unset.",
     )
+    gateway_listen: Address | None = ours(  # noqa: RUF009
+        AddressText(bare_port_host=LOOPBACK),
+        None,
+        "The address of the gateway: one port that answers for the whole cluster, so clients need to reach no other. "
+        "Unset: this node has no gateway.",
+    )
+    gateway_advertised_listener: Address | None = ours(  # noqa: RUF009
+        AddressText(least_port=1),
+        None,
+        "The address that clients of the gateway are told, for example that of a load balancer. Unset: the address at "
+        "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
+    )
     internal_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9093),
@@ -571,8 +583,10 @@ class Settings:
 
     def _refuse_shared_addresses(self) -> None:
         owners: dict[Address, str] = {}
-        for name in ("listen", "http.listen"):
-            address: Address = self.value(name)
+        for name in ("listen", "http.listen", "gateway.listen"):
+            address: Address | None = self.value(name)
+            if address is None:
+                continue
             other = owners.setdefault(address, name)
             if address.port != 0 and other != name:
                 raise SettingError(

@@ -189,7 +189,7 @@ class Producers:
         """
         refusal = self._refusals.get(producer_id)
         if refusal is not None and refusal.epoch == epoch and now_ms < refusal.until_ms:
-            if _is_behind(base_sequence, refusal.base_sequence):
+            if is_behind(base_sequence, refusal.base_sequence):
                 return
         elif len(self._refusals) >= MAX_REFUSALS:
             self._forget_refusals()
@@ -208,7 +208,7 @@ class Producers:
             return
         if now_ms >= refusal.until_ms:
             del self._refusals[producer_id]
-        elif refusal.epoch == epoch and _is_behind(base_sequence, refusal.base_sequence):
+        elif refusal.epoch == epoch and is_behind(base_sequence, refusal.base_sequence):
             raise refusal.error(f"an earlier batch was refused: {refusal.text}")
 
     def record(
@@ -317,7 +317,7 @@ class Producers:
         self._totals.change(before, len(self._states))
 
 
-def _is_behind(sequence: int, other: int) -> bool:
+def is_behind(sequence: int, other: int) -> bool:
     """Whether a sequence number comes after another one; after the largest comes 0."""
     return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2
 

@@ -136,7 +136,7 @@ def test_a_second_node_on_the_same_folder_is_refused_and_the_first_goes_on(tmp_p
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("setting", ["listen", "http_listen"])
+@pytest.mark.parametrize("setting", ["listen", "http_listen", "gateway_listen"])
 def test_a_start_that_fails_leaves_nothing_and_the_folder_can_be_used(tmp_path: Path, setting: str) -> None:
     async def scenario() -> None:
         await live(tmp_path)

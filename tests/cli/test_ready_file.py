@@ -21,6 +21,7 @@ def test_it_holds_pid_node_and_addresses_as_json(tmp_path: Path) -> None:
         "listen": "127.0.0.1:9092",
         "internal_listen": None,
         "http_listen": "127.0.0.1:9094",
+        "gateway_listen": None,
     }
     assert [path.name for path in tmp_path.iterdir()] == ["ready.json"]
 

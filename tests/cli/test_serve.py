@@ -25,7 +25,7 @@ from walrusmq.cli import main
 
 class Node:
     node_id, listen_address, http_address, internal_address = 1, ("127.0.0.1", 1), ("127.0.0.1", 2), None
-    cluster_id, is_stuck = "c", False
+    cluster_id, is_stuck, gateway_address = "c", False, None
     def __init__(self, settings):
         self.has_failed = asyncio.Event()
         self.settings = settings
@@ -96,6 +96,7 @@ def test_it_listens_where_the_ready_file_says(broker: BrokerProcess) -> None:
         "listen",
         "internal_listen",
         "http_listen",
+        "gateway_listen",
     }
     for address in (broker.bootstrap, broker.http):
         host, port = address.split(":")

@@ -31,7 +31,7 @@ def test_a_data_folder_speaks_for_itself() -> None:
 def test_a_taken_port_is_named_with_its_setting_and_flag(name: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         address = f"127.0.0.1:{holder.getsockname()[1]}"
-        told = explain(TAKEN, settings(*(address if name == each else "127.0.0.1:0" for each in LISTENERS)))
+        told = explain(TAKEN, Settings.load(dict.fromkeys(LISTENERS, "127.0.0.1:0") | {name: address}))
     assert told.startswith(f"can't listen on {address} (setting {name}): the port is in use")
     assert f"--{name.replace('.', '-')}" in told
 

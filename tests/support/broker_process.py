@@ -62,6 +62,8 @@ class BrokerProcess:
         self._ready_file = folder / "ready.json"
         self._addresses = {name: free_address() for name in ADDRESSES}
         self._process: subprocess.Popen[bytes] | None = None
+        #: The address of its gateway, once it has started with one.
+        self.gateway = ""
 
     def start(self) -> BrokerProcess:
         """Start the process and return once it serves; AssertionError with its log when it doesn't."""
@@ -101,6 +103,7 @@ class BrokerProcess:
             assert time.monotonic() < deadline, f"the broker isn't ready:\n{self.log_text()}"
             time.sleep(POLL_S)
         assert facts["pid"] == self._process.pid
+        self.gateway = facts.get("gateway_listen") or ""
         self._addresses = {name: facts[name] or self._addresses[name] for name in ADDRESSES}
 
     def _ready_facts(self) -> dict[str, Any]:

@@ -19,6 +19,8 @@ from walrusmq.protocol.messages.describe_quorum import (
 )
 
 PATIENCE_S = 30.0
+#: Settings for nodes that clients can reach only through a gateway: nothing listens at the address that they advertise.
+GATEWAY_ONLY = {"gateway.listen": "127.0.0.1:0", "advertised.listener": "127.0.0.1:1"}
 
 
 class ClusterOfProcesses:

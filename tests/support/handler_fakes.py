@@ -58,6 +58,9 @@ class FakeContext:
     def turns(self) -> Turns:
         return self.node.turns
 
+    def only_broker(self) -> None:
+        return None
+
 
 @dataclass(slots=True)
 class FakePartition:

@@ -12,17 +12,18 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """The content of the file. Addresses are ``host:port``. ``internal_listen`` is null if nothing listens there."""
+    """The content of the file. Addresses are ``host:port``, or null if nothing listens there."""
 
     pid: int
     node_id: int
     listen: str
     internal_listen: str | None
     http_listen: str
+    gateway_listen: str | None = None
 
 
 NODE_FACTS = ("listen", "internal_listen", "http_listen")
-"""The fields of Readiness that are addresses."""
+"""The fields of Readiness that are addresses of every node."""
 
 
 class JsonFile:

@@ -184,14 +184,16 @@ def _readiness(node: Node) -> Readiness:
         listen=str(Address(*node.listen_address)),
         internal_listen=None if internal is None else str(Address(*internal)),
         http_listen=str(Address(*node.http_address)),
+        gateway_listen=None if node.gateway_address is None else str(Address(*node.gateway_address)),
     )
 
 
 def _start_line(node: Node) -> str:
     listen, http = Address(*node.listen_address), Address(*node.http_address)
+    gateway = "" if node.gateway_address is None else f", gateway on {Address(*node.gateway_address)}"
     return (
         f"walrusmq {__version__} ready on {listen} "
-        f"(data in {os.path.abspath(node.settings.data_dir)}, node {node.node_id}, overview on http://{http})"
+        f"(data in {os.path.abspath(node.settings.data_dir)}, node {node.node_id}{gateway}, overview on http://{http})"
     )
 
 

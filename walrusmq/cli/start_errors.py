@@ -10,7 +10,7 @@ from walrusmq.broker.runtime.sockets import by_holder
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.value_types import Address
 
-LISTENERS = ("listen", "http.listen", "internal.listen")
+LISTENERS = ("listen", "http.listen", "internal.listen", "gateway.listen")
 
 
 def explain(error: Exception, settings: Settings) -> str:
@@ -26,7 +26,9 @@ def _explain_address(settings: Settings) -> str | None:
     """Explain the first address that can't be listened on. None if the error had another reason."""
     named: dict[int, str] = {}
     for name in LISTENERS:
-        address: Address = settings.value(name)
+        address: Address | None = settings.value(name)
+        if address is None:
+            continue
         if address.port in named:
             return f"can't listen on {address}: the settings {named[address.port]} and {name} name the same port"
         if address.port:

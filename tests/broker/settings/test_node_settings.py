@@ -27,6 +27,8 @@ OTHER_TEXTS = {
     "lease.ms": "5000",
     "lease.margin.ms": "1000",
     "http.listen": "127.0.0.1:0",
+    "gateway.listen": "0.0.0.0:9095",
+    "gateway.advertised.listener": "kafka.example.com:9095",
     "auto.create.topics.enable": "false",
     "segment.rotation": "off",
     "compression.type": "lz4",

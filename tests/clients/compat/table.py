@@ -18,7 +18,7 @@ from pathlib import Path
 from clients.compat.cells import Cell, Cells
 from clients.compat.programs import CLIENTS, Outcome, Verdict, Workshop
 from clients.compat.scenarios import FEATURES
-from support.clusters import cluster
+from support.clusters import GATEWAY_ONLY, cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"
 BLOCK = re.compile(r"(<!-- measured: clients -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -112,12 +112,17 @@ def with_absent_rows(table: Table, before: Table) -> Table:
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(description="Measure the table of clients and features.")
     parser.add_argument("--nodes", type=int, default=1, metavar="N", help="against a cluster of N nodes; default 1")
+    parser.add_argument("--gateway", action="store_true", help="let clients reach nothing but one gateway")
     parser.add_argument("--write", action="store_true", help="put the table into the page")
     options = parser.parse_args(arguments)
     page = PAGE.read_text()
     before = documented(page)
-    with tempfile.TemporaryDirectory() as folder, cluster(Path(folder) / "nodes", options.nodes) as nodes:
-        addresses = [node.bootstrap for node in nodes.nodes.values()]
+    settings = GATEWAY_ONLY if options.gateway else None
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        cluster(Path(folder) / "nodes", options.nodes, settings=settings) as nodes,
+    ):
+        addresses = [node.gateway or node.bootstrap for node in nodes.nodes.values()]
         table, absent = measure_all(addresses, Workshop(Path(folder) / "workshop"))
     print(rendered(with_absent_rows(table, before)), end="")
     for name, reason in absent.items():

@@ -1,0 +1,170 @@
+"""Requests about groups and nodes: they go to a group's coordinator, to the node that they name, or to all nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from walrusmq.broker.gateway.context import GatewayContext, changed
+from walrusmq.broker.gateway.link import NoAnswer
+from walrusmq.broker.groups.offsets import partition_for
+from walrusmq.broker.metadata.commands import ResourceType
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import API_BY_KEY, offset_commit, offset_fetch
+from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsResponse, DescribeLogDirsResult
+from walrusmq.protocol.messages.list_groups import ListGroupsResponse
+from walrusmq.protocol.schema import schema_of
+
+#: The error for a group whose coordinator is down. Every client then looks for the coordinator, and tries again.
+NO_COORDINATOR = ErrorCode.NOT_COORDINATOR
+FIRST_OFFSET_FETCH_WITH_GROUPS = 8
+
+
+def _coordinator(group_id: str, context: GatewayContext) -> int:
+    topic = context.node.image.topics_by_name.get(OFFSETS_TOPIC)
+    if topic is None:
+        return context.node.me.node_id
+    return topic.partitions[partition_for(group_id, len(topic.partitions))].open.leader
+
+
+def _response_class(request: Any) -> Any:
+    return API_BY_KEY[request.SCHEMA.api_key].response
+
+
+async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
+    """Forward a request about one group, whose response has one error code."""
+    response = await context.ask(_coordinator(request.group_id, context), request)
+    return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoAnswer) else response
+
+
+async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, context: GatewayContext) -> Any:
+    """Forward OffsetCommit, which has an error code for each partition."""
+    response = await context.ask(_coordinator(request.group_id, context), request)
+    if not isinstance(response, NoAnswer):
+        return response
+    code = ErrorCode.COORDINATOR_NOT_AVAILABLE if response.was_sent else NO_COORDINATOR
+    topics = []
+    async for topic in context.turns.each(request.topics):
+        failed = [
+            offset_commit.OffsetCommitResponsePartition(partition_index=each.partition_index, error_code=code)
+            async for each in context.turns.each(topic.partitions)
+        ]
+        topics.append(
+            offset_commit.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=failed)
+        )
+    return offset_commit.OffsetCommitResponse(topics=topics)
+
+
+async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context: GatewayContext) -> Any:
+    """Forward OffsetFetch. Version 1 has error codes only for partitions, and late versions name several groups."""
+    if context.api_version >= FIRST_OFFSET_FETCH_WITH_GROUPS:
+        return await _OFFSETS_OF_GROUPS.forward(request, context)
+    response = await forward_to_coordinator(request, context)
+    if context.api_version == 1 and response.error_code:
+        async for topic in context.turns.each(request.topics or ()):
+            failed = [
+                offset_fetch.OffsetFetchResponsePartition(
+                    partition_index=index, committed_offset=-1, error_code=response.error_code
+                )
+                async for index in context.turns.each(topic.partition_indexes)
+            ]
+            response.topics.append(offset_fetch.OffsetFetchResponseTopic(name=topic.name, partitions=failed))
+    return response
+
+
+class Subject(NamedTuple):
+    """What a request is about: groups, or resources with configs."""
+
+    key: Callable[[Any], Hashable]
+    """Identifies an item of a request, and its result in a response."""
+    owner: Callable[[Any, GatewayContext], int]
+    """The node that answers for a key."""
+    failure: Callable[[Any, str], dict[str, Any]]
+    """The fields of the result for a key whose node is down, and the reason."""
+
+
+def _config_owner(key: tuple[int, str], context: GatewayContext) -> int:
+    """A node answers for its own configs. Any node answers for the others, or knows the right error."""
+    resource_type, name = key
+    named = (node_id for node_id in context.node.image.nodes if str(node_id) == name)
+    return next(named, context.node.me.node_id) if resource_type == ResourceType.BROKER else context.node.me.node_id
+
+
+_GROUPS = Subject(
+    lambda item: item if isinstance(item, str) else item.group_id,
+    _coordinator,
+    lambda group_id, _: {"group_id": group_id, "error_code": NO_COORDINATOR},
+)
+_RESOURCES = Subject(
+    attrgetter("resource_type", "resource_name"),
+    _config_owner,
+    lambda key, reason: {
+        "resource_type": key[0],
+        "resource_name": key[1],
+        "error_code": ErrorCode.BROKER_NOT_AVAILABLE,
+        "error_message": reason,
+    },
+)
+
+
+class Split(NamedTuple):
+    """An API whose request has a list of items, and whose response has a result for each. These are the fields."""
+
+    items: str
+    results: str
+    subject: Subject
+
+    async def forward(self, request: Any, context: GatewayContext) -> Any:
+        """Ask each node about its items. The results have the order of the request."""
+        each, (key_of, owner, failure) = context.turns.each, self.subject
+        response_class = _response_class(request)
+        (result_class,) = (it.type.element for it in schema_of(response_class).fields if it.name == self.results)
+        results: dict[Hashable, list[Any]] = {}
+        shares: dict[int, list[Any]] = {}
+        async for item in each(getattr(request, self.items)):
+            results[key_of(item)] = []
+            shares.setdefault(owner(key_of(item), context), []).append(item)
+        requests = {node_id: changed(request, **{self.items: share}) for node_id, share in shares.items()}
+        for node_id, response in (await context.ask_each(requests)).items():
+            if isinstance(response, NoAnswer):
+                found = (result_class(**failure(key_of(item), response.reason)) for item in shares[node_id])
+            else:
+                found = getattr(response, self.results)
+            async for result in each(found):
+                results[key_of(result)].append(result)
+        return response_class(**{self.results: [result async for same in each(results.values()) for result in same]})
+
+
+_OFFSETS_OF_GROUPS = Split("groups", "groups", _GROUPS)
+DESCRIBE_GROUPS = Split("groups", "groups", _GROUPS)
+DELETE_GROUPS = Split("groups_names", "results", _GROUPS)
+DESCRIBE_CONFIGS = Split("resources", "results", _RESOURCES)
+ALTER_CONFIGS = Split("resources", "responses", _RESOURCES)
+
+
+async def _ask_all(request: Any, context: GatewayContext) -> dict[int, Any]:
+    return await context.ask_each({node.id: request for node in context.node.image.live_nodes})
+
+
+async def forward_list_groups(request: Any, context: GatewayContext) -> ListGroupsResponse:
+    """List the groups of all live nodes. If one of them fails, so does the list: it would look complete."""
+    merged = ListGroupsResponse()
+    for response in (await _ask_all(request, context)).values():
+        code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoAnswer) else response.error_code
+        if code:
+            return ListGroupsResponse(error_code=code)
+        merged.groups += response.groups
+    return merged
+
+
+async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> DescribeLogDirsResponse:
+    """Show each live node as one directory of the only broker. The node's id keeps equal paths apart."""
+    merged = DescribeLogDirsResponse()
+    for node_id, response in (await _ask_all(request, context)).items():
+        offline = [DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR)]
+        for result in offline if isinstance(response, NoAnswer) else response.results:
+            result.log_dir = f"node-{node_id}:{result.log_dir}"
+            merged.results.append(result)
+    return merged

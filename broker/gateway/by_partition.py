@@ -1,0 +1,189 @@
+"""Requests about partitions: each leader is asked about its own, and again if a partition has moved meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
+
+from walrusmq.broker.gateway.context import GatewayContext, changed
+from walrusmq.broker.gateway.link import NoAnswer
+from walrusmq.broker.gateway.upstreams import RETRY_PAUSES_S
+from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
+from walrusmq.broker.runtime.turns import Steps
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
+
+#: What a node says about a partition that it doesn't lead any more, or hasn't heard of yet. It has done nothing.
+MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
+NO_EPOCH = -1
+
+Entry = tuple[PartitionKey, Any]
+"""A partition, and what a request or a response says about it."""
+
+
+class Shape(NamedTuple):
+    """How to write the requests of an API, and read its responses."""
+
+    topic: Callable[[Any, list[Any]], Any]
+    """Makes a request's topic from its name or id and its partitions."""
+    results: Callable[[Any], Iterable[Entry]]
+    failure: Callable[[int, ErrorCode], Any]
+    """Makes the result for a partition's index and an error."""
+
+
+class Scatter:
+    """One request on its way to the leaders of its partitions."""
+
+    def __init__(self, shape: Shape, context: GatewayContext) -> None:
+        self.results: dict[PartitionKey, Any] = {}
+        self.unreachable: set[int] = set()
+        self._shape = shape
+        self._context = context
+
+    async def ask(self, request: Any, entries: Iterable[Entry]) -> None:
+        """Get a result for each entry. ``request`` has the fields that are the same for all nodes."""
+        run = self._context.turns.run
+        for pause_s in (*RETRY_PAUSES_S, None):
+            shares = await run(self.by_leader(entries))
+            requests = {node_id: await run(self.request(request, share)) for node_id, share in shares.items()}
+            moved: list[Entry] = []
+            for node_id, response in (await self._context.ask_each(requests)).items():
+                moved += await run(self.take(node_id, shares[node_id], response))
+            if not moved or pause_s is None:
+                return
+            self._context.links.upstreams.retries += len(moved)
+            entries = moved
+            await asyncio.sleep(pause_s)
+
+    def by_leader(self, entries: Iterable[Entry]) -> Steps[dict[int, list[Entry]]]:
+        """Sort entries by node id. Those of partitions that don't exist get their error."""
+        shares: dict[int, list[Entry]] = {}
+        for entry in entries:
+            key = entry[0]
+            segment = self._context.links.upstreams.open_segment(*key)
+            if segment is None:
+                self.results[key] = self._shape.failure(key[1], self._context.node.led.why_not_led(*key).code)
+            else:
+                self.results.setdefault(key, None)  # results keep the order of the request
+                shares.setdefault(segment.leader, []).append(entry)
+            yield
+        return shares
+
+    def request(self, request: Any, share: list[Entry]) -> Steps[Any]:
+        """A copy of the request with only these entries."""
+        return changed(request, topics=(yield from by_topic(share, self._shape.topic)))
+
+    def take(self, node_id: int, share: list[Entry], response: Any) -> Steps[list[Entry]]:
+        """Keep a node's results. Returns the entries that it wasn't the right node for."""
+        if isinstance(response, NoAnswer):
+            self.unreachable.add(node_id)
+            for key, _ in share:
+                self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
+                yield
+            return []
+        moved = set()
+        for key, result in self._shape.results(response):
+            self.results[key] = result
+            if result.error_code in MOVED:
+                moved.add(key)
+            yield
+        return [entry for entry in share if entry[0] in moved] if moved else []
+
+
+def by_topic(entries: Iterable[Entry], new_topic: Callable[[Any, list[Any]], Any]) -> Steps[list[Any]]:
+    """The topics of a request or a response with these entries."""
+    topics = []
+    partitions: dict[TopicKey, list[Any]] = {}
+    for (topic, _), value in entries:
+        if topic not in partitions:
+            partitions[topic] = []
+            topics.append(new_topic(topic, partitions[topic]))
+        partitions[topic].append(value)
+        yield
+    return topics
+
+
+async def _ask_leaders(
+    request: Any, entries: Iterable[Entry], shape: Shape, topic: Callable[..., Any], context: GatewayContext
+) -> list[Any]:
+    """The topics of the response, made by ``topic``."""
+    scatter = Scatter(shape, context)
+    await scatter.ask(request, entries)
+    return await context.turns.run(by_topic(scatter.results.items(), topic))
+
+
+def _named(cls: type) -> Callable[[str, list[Any]], Any]:
+    return lambda name, partitions: cls(name=name, partitions=partitions)
+
+
+def _entries(message: Any) -> Iterable[Entry]:
+    """The entries of a message whose fields have the usual names."""
+    return (((topic.name, each.partition_index), each) for topic in message.topics for each in topic.partitions)
+
+
+def _unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
+    """Remove the client's leader epochs. They are usually old, since it isn't told when a leader changes."""
+    for key, wanted in entries:
+        wanted.current_leader_epoch = min(wanted.current_leader_epoch, NO_EPOCH)
+        yield key, wanted
+
+
+async def forward_list_offsets(request: list_offsets.ListOffsetsRequest, context: GatewayContext) -> Any:
+    """Forward ListOffsets."""
+    shape = Shape(
+        _named(list_offsets.ListOffsetsTopic),
+        _entries,
+        lambda index, code: list_offsets.ListOffsetsPartitionResponse(partition_index=index, error_code=code),
+    )
+    topic = _named(list_offsets.ListOffsetsTopicResponse)
+    topics = await _ask_leaders(request, _unfenced(_entries(request)), shape, topic, context)
+    return list_offsets.ListOffsetsResponse(topics=topics)
+
+
+async def forward_delete_records(request: delete_records.DeleteRecordsRequest, context: GatewayContext) -> Any:
+    """Forward DeleteRecords."""
+    shape = Shape(
+        _named(delete_records.DeleteRecordsTopic),
+        _entries,
+        lambda index, code: delete_records.DeleteRecordsPartitionResult(
+            partition_index=index, low_watermark=-1, error_code=code
+        ),
+    )
+    topic = _named(delete_records.DeleteRecordsTopicResult)
+    topics = await _ask_leaders(request, _entries(request), shape, topic, context)
+    return delete_records.DeleteRecordsResponse(topics=topics)
+
+
+async def forward_describe_producers(
+    request: describe_producers.DescribeProducersRequest, context: GatewayContext
+) -> Any:
+    """Forward DescribeProducers."""
+    shape = Shape(
+        lambda name, indexes: describe_producers.TopicRequest(name=name, partition_indexes=indexes),
+        _entries,
+        lambda index, code: describe_producers.PartitionResponse(partition_index=index, error_code=code),
+    )
+    entries = (((topic.name, index), index) for topic in request.topics for index in topic.partition_indexes)
+    topics = await _ask_leaders(request, entries, shape, _named(describe_producers.TopicResponse), context)
+    return describe_producers.DescribeProducersResponse(topics=topics)
+
+
+async def forward_offset_for_leader_epoch(
+    request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: GatewayContext
+) -> Any:
+    """Forward OffsetForLeaderEpoch."""
+
+    def entries(message: Any) -> Iterable[Entry]:
+        return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
+
+    def topic(name: str, partitions: list[Any]) -> Any:
+        return offset_for_leader_epoch.OffsetForLeaderTopicResult(topic=name, partitions=partitions)
+
+    shape = Shape(
+        lambda name, partitions: offset_for_leader_epoch.OffsetForLeaderTopic(topic=name, partitions=partitions),
+        entries,
+        lambda index, code: offset_for_leader_epoch.EpochEndOffset(partition=index, error_code=code),
+    )
+    topics = await _ask_leaders(request, _unfenced(entries(request)), shape, topic, context)
+    return offset_for_leader_epoch.OffsetForLeaderEpochResponse(topics=topics)

@@ -1,0 +1,84 @@
+"""What handlers know about a client of the gateway: the one broker that it sees, and how to ask nodes on its behalf."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.gateway.link import NoAnswer, format_of, header
+from walrusmq.broker.handlers.addresses import NodeAddress
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
+from walrusmq.broker.runtime.sockets import HostPort, is_loopback
+from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
+from walrusmq.broker.settings.node_settings import MAX_PORT
+from walrusmq.protocol.errors import LongMessage, TooManyElements
+
+if TYPE_CHECKING:
+    from walrusmq.broker.gateway.produce import Lanes
+    from walrusmq.broker.gateway.upstreams import Links
+
+#: No request says which address its client dialed. But every client can end its id with it: ``app,via=localhost:4711``.
+_VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
+
+
+@dataclass(slots=True, kw_only=True)
+class GatewayContext(Context):
+    """The context of a request that came in through the gateway."""
+
+    links: Links
+    lanes: Lanes
+    share_bytes: Callable[[], int]
+    """How much memory one client may take now."""
+
+    def only_broker(self) -> NodeAddress:
+        """The cluster as one broker. It has the lowest node id, so gateways behind a load balancer all agree."""
+        return NodeAddress(min(self.node.image.nodes), *self._address(), rack=None)
+
+    def _address(self) -> HostPort:
+        via = _VIA.search(self.client_id or "")
+        if via and 0 < int(via[3]) <= MAX_PORT:
+            return via[1] or via[2], int(via[3])
+        connection, settings = self.connection, self.node.settings
+        advertised, of_node = settings.gateway_advertised_listener, settings.advertised_listener
+        if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
+            return advertised.host, advertised.port
+        comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)
+        if comes_from_host and of_node is not None and is_loopback(of_node.host):
+            return of_node.host, connection.local_port  # a container whose ports are published
+        return connection.local_host, connection.local_port
+
+    async def ask(self, node_id: int, request: Any) -> Any:
+        """Send a node a request in the client's version. Returns the response, or a `NoAnswer`."""
+        api_key = request.SCHEMA.api_key
+        form = format_of(api_key, self.api_version)
+        parts = [header(api_key, self.api_version, GATEWAY_CLIENT_ID if api_key == FETCH_KEY else self.client_id)]
+        try:
+            form.request.encode_parts(request, parts, SHORT_ELEMENTS)
+        except LongMessage:
+            await self.turns.run(form.request.encode_in_steps(request, parts))
+            parts = [b"".join(parts)]
+        answer: asyncio.Future[memoryview | NoAnswer] = asyncio.get_running_loop().create_future()
+        self.links.to(node_id).send(parts, lambda outcome: None if answer.done() else answer.set_result(outcome))
+        frame = await answer
+        if isinstance(frame, NoAnswer):
+            return frame
+        try:
+            return form.response.decode(frame, form.body_at, SHORT_ELEMENTS)[0]
+        except TooManyElements:
+            return (await self.turns.run(form.response.decode_in_steps(frame, form.body_at)))[0]
+
+    async def ask_each(self, requests: dict[int, Any]) -> dict[int, Any]:
+        """Ask several nodes at once. Both dictionaries have node ids as keys."""
+        if len(requests) == 1:
+            return {node_id: await self.ask(node_id, request) for node_id, request in requests.items()}
+        answers = await asyncio.gather(*(self.ask(*each) for each in requests.items()))
+        return dict(zip(requests, answers, strict=True))
+
+
+def changed(message: Any, **fields: Any) -> Any:
+    """A copy of a message with other values in some fields."""
+    return type(message)(**{name: getattr(message, name) for name in message.__slots__} | fields)

@@ -1,0 +1,165 @@
+"""Fetch through the gateway: read from all leaders, and if that isn't enough, wait for the first that has more.
+
+The client's session lives here, so it survives whatever happens to the nodes. No records are kept between requests.
+The fetches that are still waiting on other nodes end when the next request comes on their links.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any
+
+from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
+from walrusmq.broker.gateway.context import GatewayContext
+from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wishes_of
+from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
+from walrusmq.broker.runtime.turns import Steps
+from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.messages.fetch import (
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchTopic,
+    LeaderIdAndEpoch,
+    PartitionData,
+)
+
+#: The most records in one answer, besides its first batch. They pass through memory, and are copied in one turn.
+MAX_ANSWER_BYTES = 1 << 23
+#: How long the error for a node that is down waits for records of other nodes. Some clients ask again without a pause.
+ERROR_WAIT_MS = 500
+
+_NO_HINT = LeaderIdAndEpoch()
+
+
+def _name_or_id(topic: TopicKey) -> dict[str, Any]:
+    return {"topic" if isinstance(topic, str) else "topic_id": topic}
+
+
+def _results(response: FetchResponse) -> Iterable[Entry]:
+    for topic in response.responses:
+        for data in topic.partitions:
+            yield (topic.topic or topic.topic_id, data.partition_index), data
+
+
+_SHAPE = Shape(
+    lambda topic, partitions: FetchTopic(**_name_or_id(topic), partitions=partitions),
+    _results,
+    lambda index, code: PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b""),
+)
+
+
+async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse:
+    """Answer a full fetch, or one within a session (KIP-227)."""
+    try:
+        wishes = await context.turns.run(wishes_of(request, context))
+    except KafkaError as error:
+        return FetchResponse(error_code=error.code)
+    return await _Fetch(request, wishes, context).answer()
+
+
+class _Fetch:
+    """One fetch of a client."""
+
+    def __init__(self, request: FetchRequest, wishes: Wishes, context: GatewayContext) -> None:
+        self._request = request
+        self._partitions, self._session, self._is_full = wishes
+        self._context = context
+        self._scatter = Scatter(_SHAPE, context)
+        limits = (request.max_bytes, context.node.settings.fetch_max_bytes, context.share_bytes(), MAX_ANSWER_BYTES)
+        self._max_bytes = min(limits)
+        self._now_s = asyncio.get_running_loop().time
+        self._until_s = self._now_s() + min(request.max_wait_ms, MAX_WAIT_MS) / 1000
+
+    async def answer(self) -> FetchResponse:
+        run, scatter = self._context.turns.run, self._scatter
+        shares = await run(scatter.by_leader(self._entries()))
+        # a single leader can do the waiting itself, which saves a round trip
+        has_one_leader = [len(share) for share in shares.values()] == [len(self._partitions)]
+        is_done = has_one_leader and await self._wait(shares)
+        while not is_done:
+            await scatter.ask(self._for_nodes(len(shares), 0), self._entries())
+            if not shares or self._now_s() >= self._until_s or await run(self._is_enough()):
+                break
+            shares = await run(scatter.by_leader(self._entries()))
+            is_done = await self._wait(shares)
+        return await run(self._response())
+
+    def _entries(self) -> Iterable[Entry]:
+        """What is asked of each partition. The client's leader epoch is left out: it isn't told of new leaders."""
+        for wanted in self._partitions:
+            partition = FetchPartition(
+                partition=wanted.index,
+                fetch_offset=wanted.fetch_offset,
+                last_fetched_epoch=wanted.last_fetched_epoch,
+                partition_max_bytes=wanted.max_bytes,
+            )
+            yield (wanted.topic, wanted.index), partition
+
+    def _for_nodes(self, nodes: int, max_wait_ms: int) -> FetchRequest:
+        return FetchRequest(
+            max_wait_ms=max_wait_ms,
+            min_bytes=self._request.min_bytes,
+            max_bytes=self._max_bytes // max(nodes, 1),
+            isolation_level=self._request.isolation_level,
+        )
+
+    def _is_enough(self) -> Steps[bool]:
+        size = 0
+        for data in self._scatter.results.values():
+            is_down = self._scatter.unreachable and data.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            if (data.error_code and not is_down) or data.diverging_epoch.epoch >= 0:
+                return True
+            size += len(data.records)
+            yield
+        return size >= self._request.min_bytes
+
+    async def _wait(self, shares: dict[int, list[Entry]]) -> bool:
+        """Let the leaders wait for records, until the first one answers. False if all must be read again."""
+        run, scatter = self._context.turns.run, self._scatter
+        wait_ms = max(0, round((self._until_s - self._now_s()) * 1000))
+        if scatter.unreachable:
+            wait_ms = min(wait_ms, ERROR_WAIT_MS)
+        request = self._for_nodes(len(shares), wait_ms)
+        reachable = shares.keys() - scatter.unreachable
+        if not reachable:
+            await asyncio.sleep(min(wait_ms, ERROR_WAIT_MS) / 1000)
+            return True
+        requests = {node_id: await run(scatter.request(request, shares[node_id])) for node_id in reachable}
+        for node_id, response in (await self._first_answers(requests)).items():
+            if await run(scatter.take(node_id, shares[node_id], response)) or node_id in scatter.unreachable:
+                return False
+        self._until_s = 0.0
+        return len(requests) == 1 or request.min_bytes <= 1  # or the others may have records that they hold back
+
+    async def _first_answers(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
+        if len(requests) == 1:
+            return await self._context.ask_each(requests)
+        asking = {asyncio.create_task(self._context.ask(*each)): each[0] for each in requests.items()}
+        try:
+            done, _ = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in asking:
+                task.cancel()
+        return {asking[task]: task.result() for task in done}
+
+    def _response(self) -> Steps[FetchResponse]:
+        session = self._session
+        told: list[Entry] = []
+        size = 0
+        for wanted in self._partitions:
+            key = wanted.topic, wanted.index
+            data = self._scatter.results[key]
+            data.current_leader = _NO_HINT
+            if size and size + len(data.records) > self._max_bytes:
+                data.records = b""  # each node may exceed the limit with one batch, but an answer only once (KIP-74)
+            size += len(data.records)
+            if session is None or session.must_tell(wanted, data, self._is_full):
+                told.append((key, data))
+            yield
+        topics = yield from by_topic(
+            told, lambda key, each: FetchableTopicResponse(**_name_or_id(key), partitions=each)
+        )
+        return FetchResponse(session_id=NO_SESSION if session is None else session.id, responses=topics)

@@ -1,0 +1,236 @@
+"""One connection from the gateway to a node's client port. Requests are pipelined, and answered in order."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from functools import cache, lru_cache, partial
+from mmap import mmap
+from struct import Struct
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+import walrusmq
+from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
+from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
+from walrusmq.broker.runtime.sockets import HostPort, is_loopback, send_unpaced
+from walrusmq.broker.server.handling import API_VERSIONS_KEY
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
+from walrusmq.protocol.codec import Codec, codec
+from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.protocol.frames import FRAME_SIZE_BYTES, RequestHeader, request_header_version, response_header_version
+from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+
+if TYPE_CHECKING:
+    from walrusmq.broker.gateway.upstreams import Upstream
+
+#: Smaller pieces of requests are joined, and sent in one system call. Larger ones aren't copied.
+JOINED_BYTES = 1 << 16
+#: How much one turn of the event loop sends.
+MAX_SENT_PER_TURN_BYTES = 1 << 21
+#: The longest answer to the first request. Another kind of server may announce any size.
+MAX_GREETING_BYTES = 1 << 16
+#: How many request headers are kept encoded.
+MAX_KEPT_HEADERS = 256
+
+_SIZE = Struct(">I")
+
+
+class NoAnswer(NamedTuple):
+    """The outcome of a request whose node can't be reached."""
+
+    reason: str
+    was_sent: bool
+    """Whether the node may have acted on the request."""
+
+
+Done = Callable[[memoryview | NoAnswer], None]
+"""Gets the frame of the answer without its size, and may keep it."""
+
+
+class Format(NamedTuple):
+    """How one version of an API is written and read."""
+
+    request: Codec[Any]
+    response: Codec[Any]
+    body_at: int
+    """Where the response begins in a frame: after the header, to which nodes add no tagged fields."""
+
+
+@cache
+def format_of(api_key: int, version: int) -> Format:
+    """The format of a version that is served."""
+    api = API_BY_KEY[api_key]
+    body_at = 5 if response_header_version(api_key, version) else 4
+    return Format(codec(api.request, version), codec(api.response, version), body_at)
+
+
+@lru_cache(MAX_KEPT_HEADERS)
+def header(api_key: int, version: int, client_id: str | None) -> bytes:
+    """An encoded request header. It needs no correlation id, since answers come in order."""
+    fields = RequestHeader(api_key=api_key, api_version=version, client_id=client_id)
+    return codec(RequestHeader, request_header_version(api_key, version)).encode(fields)
+
+
+class Link(asyncio.BufferedProtocol):
+    """Takes requests at once, and sends them when the node has confirmed who it is. A closed link stays closed."""
+
+    def __init__(self, upstream: Upstream) -> None:
+        self.failure: str | None = None
+        """Why the link is closed; None while it is open."""
+        self.unanswered: deque[Done] = deque()
+        self._upstream = upstream
+        self._loop = asyncio.get_running_loop()
+        self._connecting: asyncio.Task[None] | None = None
+        self._transport: asyncio.Transport | None = None
+        self._is_confirmed = False
+        self._is_paused = False
+        self._unsent: deque[bytes | memoryview] = deque()
+        #: An answer that arrives in pieces, its size included, and how much of it has come.
+        self._frame: memoryview | None = None
+        self._have_bytes = 0
+
+    def open(self, address: HostPort) -> None:
+        """Begin to connect."""
+        self._upstream.links.add(self)
+        self._connecting = self._loop.create_task(self._connect(address), name="gateway link")
+
+    def send(self, parts: list[Any], done: Done) -> None:
+        """Send a request, given as header and body. ``done`` is called once, and never before this returns."""
+        if self.failure is not None:
+            self._give_up(done, NoAnswer(self.failure, was_sent=False))
+            return
+        self._upstream.forwarded += 1
+        size, unsent = sum(map(len, parts)), self._unsent
+        self.unanswered.append(done)
+        if self._is_confirmed and not unsent:
+            if len(self.unanswered) == 1 and size <= JOINED_BYTES:
+                assert self._transport is not None
+                self._transport.write(b"".join((_SIZE.pack(size), *parts)))
+                return
+            self._loop.call_soon(self._flush)  # the client is pipelining, so more may follow in this turn
+        unsent.append(_SIZE.pack(size))
+        unsent.extend(parts)
+
+    def close(self, reason: str) -> None:
+        """Close the connection, and fail the requests that have no answer."""
+        if self.failure is not None:
+            return
+        self.failure = f"the gateway can't reach node {self._upstream.node_id}: {reason}"
+        self._upstream.links.discard(self)
+        if self._transport is not None:
+            self._transport.abort()
+        elif self._connecting is not None:
+            self._connecting.cancel()
+        self._unsent.clear()
+        self._frame = None
+        while self.unanswered:
+            self._give_up(self.unanswered.popleft(), NoAnswer(self.failure, self._is_confirmed))
+
+    def _give_up(self, done: Done, outcome: NoAnswer) -> None:
+        self._upstream.turns.soon(partial(done, outcome))
+
+    def _fail(self, reason: str) -> None:
+        if self.unanswered:
+            self._upstream.report(reason)
+        self.close(reason)
+
+    async def _connect(self, address: HostPort) -> None:
+        try:
+            await self._loop.create_connection(lambda: self, *address)
+        except OSError as error:
+            self._fail(str(error))
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        if self.failure is not None:
+            self._transport.abort()
+            return
+        peer = transport.get_extra_info("peername")
+        if peer and is_loopback(peer[0]):
+            send_unpaced(transport.get_extra_info("socket"))
+        # Containers swap addresses, so this one may belong to another cluster by now (KIP-1242).
+        request = ApiVersionsRequest(
+            client_software_name=GATEWAY_CLIENT_ID,
+            client_software_version=walrusmq.__version__.partition("+")[0],
+            cluster_id=self._upstream.cluster_id,
+            node_id=self._upstream.node_id,
+        )
+        frame = header(API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS, GATEWAY_CLIENT_ID)
+        frame += codec(ApiVersionsRequest, FIRST_VERSION_WITH_EXPECTATIONS).encode(request)
+        self._transport.write(_SIZE.pack(len(frame)) + frame)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._fail(str(error or "it closed the connection"))
+
+    def pause_writing(self) -> None:
+        self._is_paused = True
+
+    def resume_writing(self) -> None:
+        self._is_paused = False
+        self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        unsent, transport, budget = self._unsent, self._transport, MAX_SENT_PER_TURN_BYTES
+        assert transport is not None
+        while unsent and not self._is_paused and not transport.is_closing():
+            if budget <= 0:
+                self._loop.call_soon(self._flush)
+                return
+            piece = self._next_piece()
+            budget -= len(piece)
+            transport.write(piece)
+
+    def _next_piece(self) -> bytes | memoryview:
+        unsent = self._unsent
+        if len(unsent[0]) > JOINED_BYTES:
+            large = memoryview(unsent.popleft())
+            if len(large) > MAX_SENT_PER_TURN_BYTES:
+                unsent.appendleft(large[MAX_SENT_PER_TURN_BYTES:])
+            return large[:MAX_SENT_PER_TURN_BYTES]
+        small, size = [], 0
+        while unsent and size < 4 * JOINED_BYTES and len(unsent[0]) <= JOINED_BYTES:
+            size += len(unsent[0])
+            small.append(unsent.popleft())
+        return b"".join(small)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._upstream.receive_view if self._frame is None else self._frame[self._have_bytes :]
+
+    def buffer_updated(self, count: int) -> None:
+        self._upstream.silent_checks = 0
+        if self._frame is None:
+            self._take(memoryview(bytes(self._upstream.receive_view[:count])))
+            return
+        self._have_bytes += count
+        if self._have_bytes == len(self._frame):
+            frame, self._frame = self._frame, None
+            self._take(frame)
+
+    def _take(self, data: memoryview) -> None:
+        """Deliver each whole answer, and give the rest a buffer of its own."""
+        while data and self.failure is None:
+            end = FRAME_SIZE_BYTES + (_SIZE.unpack_from(data)[0] if len(data) >= FRAME_SIZE_BYTES else 0)
+            if not self._is_confirmed and end > MAX_GREETING_BYTES:
+                self._fail("something else answers at its address")
+            elif end > len(data):
+                self._frame = memoryview(mmap(-1, end) if end > LARGEST_POOLED_BYTES else bytearray(end))
+                self._frame[: len(data)] = data
+                self._have_bytes = len(data)
+            elif self._is_confirmed:
+                self.unanswered.popleft()(data[FRAME_SIZE_BYTES:end])
+            else:
+                self._confirm(data[FRAME_SIZE_BYTES:end])
+            data = data[end:]
+
+    def _confirm(self, frame: memoryview) -> None:
+        form = format_of(API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS)
+        try:
+            self._is_confirmed = not form.response.decode(frame, form.body_at)[0].error_code
+        except MalformedMessage:
+            self._is_confirmed = False
+        if self._is_confirmed:
+            self._flush()
+        else:
+            self._fail("something else answers at its address")

@@ -1,0 +1,128 @@
+"""The gateway's port: a listener like the node's own, whose handlers forward what other nodes have to answer."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.cluster.registration import CLIENT_LISTENER
+from walrusmq.broker.gateway import by_name, by_partition
+from walrusmq.broker.gateway.context import GatewayContext
+from walrusmq.broker.gateway.fetch import fetch
+from walrusmq.broker.gateway.produce import Lanes, produce, produce_in_turns
+from walrusmq.broker.gateway.upstreams import Links, Upstreams
+from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.runtime.tasks import SharedWork, end_task
+from walrusmq.broker.server.dispatcher import Dispatcher
+from walrusmq.broker.server.handling import Function, Route
+from walrusmq.broker.server.listener import ConnectionLimits, Listener
+from walrusmq.protocol.messages import API_BY_KEY
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.runtime.sockets import HostPort
+    from walrusmq.broker.server.connection import Connection
+    from walrusmq.metrics import Metrics
+
+#: The APIs that only certain nodes can answer. The gateway's own node answers all others.
+FORWARDED: dict[str, Function] = {
+    "Produce": produce,
+    "Fetch": fetch,
+    "ListOffsets": by_partition.forward_list_offsets,
+    "DeleteRecords": by_partition.forward_delete_records,
+    "DescribeProducers": by_partition.forward_describe_producers,
+    "OffsetForLeaderEpoch": by_partition.forward_offset_for_leader_epoch,
+    "JoinGroup": by_name.forward_to_coordinator,
+    "SyncGroup": by_name.forward_to_coordinator,
+    "Heartbeat": by_name.forward_to_coordinator,
+    "LeaveGroup": by_name.forward_to_coordinator,
+    "OffsetDelete": by_name.forward_to_coordinator,
+    "OffsetCommit": by_name.forward_offset_commit,
+    "OffsetFetch": by_name.forward_offset_fetch,
+    "DescribeGroups": by_name.DESCRIBE_GROUPS.forward,
+    "DeleteGroups": by_name.DELETE_GROUPS.forward,
+    "ListGroups": by_name.forward_list_groups,
+    "DescribeConfigs": by_name.DESCRIBE_CONFIGS.forward,
+    "AlterConfigs": by_name.ALTER_CONFIGS.forward,
+    "IncrementalAlterConfigs": by_name.ALTER_CONFIGS.forward,
+    "DescribeLogDirs": by_name.forward_describe_log_dirs,
+}
+
+
+def _route(module: str, api_key: int, version: int) -> Route:
+    route = Route(module, api_key, version)
+    forward = FORWARDED.get(API_BY_KEY[api_key].name)
+    if forward is not None:
+        route.function = forward
+        route.long_function = produce_in_turns if route.is_produce else forward
+        route.remember = None
+    return route
+
+
+class Gateway(Listener):
+    """Serves the whole cluster on one port."""
+
+    def __init__(self, node: Services, node_address: HostPort, limits: ConnectionLimits, metrics: Metrics) -> None:
+        """``node_address`` is the node's own client port. ``metrics`` are the gateway's, so nothing counts twice."""
+        self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
+        self.upstreams = Upstreams(node, node_address)
+        self._all_limits = limits
+        self._clients: dict[Connection, tuple[Links, Lanes]] = {}
+        self._watching: asyncio.Task[None] | None = None
+        self._handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.turns, _route)
+        max_frame_bytes = node.settings.socket_request_max_bytes
+        super().__init__(CLIENT_LISTENER, self._handling, limits, max_frame_bytes, node.clock, metrics)
+
+    async def accept(self) -> None:
+        """Start to accept connections, and to watch the nodes."""
+        self._watching = asyncio.create_task(self.upstreams.watch(), name="gateway")
+        await super().accept()
+
+    async def stop(self, grace_s: float) -> None:
+        """Close every connection and link, after waiting up to ``grace_s`` for answers."""
+        await super().stop(grace_s)
+        for links, _ in self._clients.values():
+            links.close()
+        await self._handling.finish(0.0)
+        await end_task(self._watching)
+
+    def change_limits(self, limits: ConnectionLimits) -> None:
+        """Apply the node's limits, with equal shares of the memory, and with files for each client's links."""
+        self._all_limits, files = limits, limits.connections_for_files
+        files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
+        shared = replace(
+            limits,
+            unanswered_bytes=min(limits.unanswered_bytes, self._share_bytes()),
+            connections_for_files=None if files is None else max(1, files // 2 // files_per_client),
+        )
+        super().change_limits(shared)
+
+    def opened(self, connection: Connection) -> None:
+        """Admit a new client."""
+        links = Links(self.upstreams)
+        self._clients[connection] = links, Lanes(links, self._node, self.memory)
+        self.change_limits(self._all_limits)
+        super().opened(connection)
+
+    def closed(self, connection: Connection) -> None:
+        """A client has left. What it has produced still goes to the nodes, unless too much of that is waiting."""
+        super().closed(connection)
+        if self.memory.is_short or len(self._clients) > (self.limits.connections_for_files or self.limits.connections):
+            self._forget(connection)
+        else:
+            self._clients[connection][1].when_empty(partial(self._forget, connection))
+
+    def _forget(self, connection: Connection) -> None:
+        self._clients.pop(connection)[0].close()
+        self.change_limits(self._all_limits)
+
+    def _share_bytes(self) -> int:
+        return self._all_limits.buffered_bytes // (len(self._clients) + 1)
+
+    def _context(self, connection: Connection, api_version: int, client_id: str | None) -> GatewayContext:
+        links, lanes = self._clients[connection]
+        return GatewayContext(
+            self._node, connection, api_version, client_id, links=links, lanes=lanes, share_bytes=self._share_bytes
+        )

@@ -1,0 +1,164 @@
+"""The nodes behind the gateway: where they are, whether they answer, and each client's links to them.
+
+Requests have no timeout here, because a JoinGroup may rightly wait for minutes. Instead, a node that owes answers and
+is silent gets probed. If it stays silent, or the cluster declares it dead, its requests fail.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
+from walrusmq.broker.gateway.link import Link
+from walrusmq.broker.runtime.sockets import HostPort, is_wildcard
+from walrusmq.broker.server.refusals import LogBudget
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.metadata.image import TopicKey
+    from walrusmq.segments.facts import OpenSegment
+
+logger = logging.getLogger("walrusmq.gateway")
+
+#: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on others.
+CHECK_S = 0.25
+CHECKS_PER_PROBE = 8
+MAX_SILENT_CHECKS = 24
+#: How much is read at a time, except for the rest of a long answer. Each answer in it is handled in the same turn.
+RECEIVE_BYTES = 1 << 15
+#: The pauses between tries while nodes disagree about who leads a partition. After the last, the client gets the error.
+RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
+#: Log lines per second about one node.
+LINES_PER_S = 1
+
+
+class Upstream:
+    """One node, and all links to it."""
+
+    def __init__(self, node_id: int, node: Services) -> None:
+        self.node_id = node_id
+        self.cluster_id = node.me.cluster_id
+        self.turns = node.turns
+        self.links: set[Link] = set()
+        self.probe: Link | None = None
+        self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
+        self.silent_checks = 0
+        self.forwarded = 0
+        self.failures = 0
+        self._monotonic = node.clock.monotonic
+        self._lines = LogBudget(LINES_PER_S)
+
+    def report(self, reason: str) -> None:
+        """Count and log that requests got no answer."""
+        self.failures += 1
+        more = self._lines.take(self._monotonic())
+        if more is not None:
+            logger.warning("the gateway can't reach node %d: %s%s", self.node_id, reason, more)
+
+    @property
+    def owes_answers(self) -> bool:
+        """Whether any request waits for this node."""
+        return any(link.unanswered for link in self.links)
+
+    def close_links(self, reason: str) -> None:
+        """Close every client's link to this node."""
+        for link in list(self.links):
+            link.close(reason)
+
+
+class Upstreams:
+    """All nodes that the gateway has used. It reaches its own node in the same way as the others."""
+
+    def __init__(self, node: Services, own_address: HostPort) -> None:
+        self.by_id: dict[int, Upstream] = {}
+        self.retries = 0
+        """How often a partition's part of a request was sent again because its leader had changed."""
+        self._node = node
+        host, port = own_address
+        self._own_address = ("::1" if ":" in host else "127.0.0.1", port) if is_wildcard(own_address) else own_address
+
+    def open_segment(self, topic: TopicKey, index: int) -> OpenSegment | None:
+        """The segment that says who leads a partition; None if there is no such partition."""
+        known = self._node.image.topic(topic)
+        return known.partitions[index].open if known is not None and 0 <= index < len(known.partitions) else None
+
+    def new_link(self, node_id: int) -> Link:
+        """A link to a node. It is closed from the start if the node is known to be down, so nobody waits for it."""
+        upstream = self.by_id.get(node_id)
+        if upstream is None:
+            upstream = self.by_id[node_id] = Upstream(node_id, self._node)
+        link, reason = Link(upstream), self._why_down(upstream)
+        if reason is None:
+            link.open(self._address(node_id))
+        else:
+            link.close(reason)
+        return link
+
+    async def watch(self) -> None:
+        """Check the nodes until cancelled, then close all links."""
+        try:
+            while True:
+                await asyncio.sleep(CHECK_S)
+                for upstream in self.by_id.values():
+                    self._check(upstream)
+        finally:
+            for upstream in self.by_id.values():
+                upstream.close_links("the gateway is stopping")
+
+    def _check(self, upstream: Upstream) -> None:
+        is_live, owes_answers = self._node.image.is_live(upstream.node_id), upstream.owes_answers
+        is_awaited = is_live and (owes_answers or upstream.silent_checks >= MAX_SILENT_CHECKS)
+        upstream.silent_checks = upstream.silent_checks + 1 if is_awaited else 0
+        reason = self._why_down(upstream)
+        if reason is not None and (owes_answers or not is_live):
+            if owes_answers:
+                upstream.report(reason)
+            upstream.close_links(reason)
+        if upstream.silent_checks % CHECKS_PER_PROBE:
+            return
+        if upstream.probe is not None:
+            upstream.probe.close("the probe is over")
+        upstream.probe = Link(upstream) if is_awaited else None
+        if upstream.probe is not None:
+            upstream.probe.open(self._address(upstream.node_id))  # the answer to its greeting ends the silence
+
+    def _why_down(self, upstream: Upstream) -> str | None:
+        if upstream.node_id == self._node.me.node_id:
+            return None
+        if not self._node.image.is_live(upstream.node_id):
+            return "it is down"
+        if upstream.silent_checks >= MAX_SILENT_CHECKS:
+            return "there is no answer from {}:{}".format(*self._address(upstream.node_id))
+        return None
+
+    def _address(self, node_id: int) -> HostPort:
+        if node_id == self._node.me.node_id:
+            return self._own_address
+        listeners = self._node.image.nodes[node_id].listeners
+        return listeners.get(NETWORK_ADDRESS) or listeners[CLIENT_LISTENER]
+
+
+class Links:
+    """The links of one client connection. Clients share none: a node serves a connection's requests one by one."""
+
+    def __init__(self, upstreams: Upstreams) -> None:
+        self.upstreams = upstreams
+        self.is_closed = False
+        self._by_node: dict[int, Link] = {}
+
+    def to(self, node_id: int) -> Link:
+        """The link to a node; a new one if the last has failed."""
+        link = self._by_node.get(node_id)
+        if link is None or link.failure is not None:
+            link = self._by_node[node_id] = self.upstreams.new_link(node_id)
+            if self.is_closed:
+                self.close()
+        return link
+
+    def close(self) -> None:
+        """Close all links, for good."""
+        self.is_closed = True
+        while self._by_node:
+            self._by_node.popitem()[1].close("the client has left")
