@@ -25,6 +25,7 @@ from walrusmq.broker.node_metrics import (
     Census,
     new_metrics,
     provide_cluster_metrics,
+    provide_gateway_metrics,
     provide_node_metrics,
     provide_transport_metrics,
 )
@@ -202,6 +203,7 @@ class Node:
             self.metrics,
         )
         provide_node_metrics(self.metrics, self.image, self.store, self.listener, self.loop_lag)
+        provide_gateway_metrics(self.metrics, lambda: self.gateway)
         provide_transport_metrics(self.metrics, self.transport_counters)
         provide_cluster_metrics(self.metrics, self.services, lambda: self._coordinator)
         self.metrics.provide(READY, lambda: int(not self.unready_reasons()))
@@ -315,8 +317,10 @@ class Node:
         Its files are as after a clean stop, unless the ``files`` that it was given refuse to be written by now.
         """
         self.life.is_killed = True
-        for connection in [each for listener in self._listeners for each in listener.connections]:
-            connection.abort()
+        for listener in self._listeners:
+            listener.stop_accepting()
+            for connection in list(listener.connections):
+                connection.abort()
         await self.stop()
 
     async def _stop(self) -> None:

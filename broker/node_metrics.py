@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import walrusmq
@@ -56,11 +57,14 @@ from walrusmq.protocol.messages import API_BY_KEY
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.runtime.turns import Steps
     from walrusmq.broker.server.listener import Listener
+    from walrusmq.metrics.catalogue import Metric
+    from walrusmq.metrics.counters import Reading
     from walrusmq.segments.store import SegmentStore
 
 
@@ -107,6 +111,18 @@ def provide_cluster_metrics(
     metrics.provide(RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
     metrics.provide(RAFT_COMMIT, lambda: node.proposer.log.core.commit)
     metrics.provide(RAFT_APPLIED, lambda: node.proposer.log.applied_index)
+
+
+def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | None]) -> None:
+    """Have scrapes show the gateway's metrics. They have no series on a node without one."""
+
+    def read(metric: Metric) -> Reading:
+        present = gateway()
+        return {} if present is None else present.readings()[metric]
+
+    for metric in metrics.missing():
+        if metric.name.startswith("walrus_gateway_"):
+            metrics.provide(metric, partial(read, metric))
 
 
 def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> None:

@@ -207,5 +207,25 @@ LOOP_LAG_MAX = Metric(
     "The longest delay of a timer in the last one to two minutes.",
 )
 
+GATEWAY_CONNECTIONS = Metric("walrus_gateway_connections", Kind.GAUGE, "Open client connections at the gateway.")
+GATEWAY_ACCEPTED = Metric(
+    "walrus_gateway_connections_accepted_total", Kind.COUNTER, "Client connections that the gateway accepted."
+)
+GATEWAY_BYTES = Metric(
+    "walrus_gateway_bytes_total", Kind.COUNTER, "Bytes received from and sent to the gateway's clients.", ("direction",)
+)
+GATEWAY_BUFFERED = Metric("walrus_gateway_buffered_bytes", Kind.GAUGE, "Bytes of requests that the gateway holds.")
+GATEWAY_FORWARDED = Metric(
+    "walrus_gateway_forwarded_total", Kind.COUNTER, "Requests that the gateway forwarded, by node id.", ("to",)
+)
+GATEWAY_FAILURES = Metric(
+    "walrus_gateway_failures_total", Kind.COUNTER, "Times that the gateway couldn't reach a node, by node id.", ("to",)
+)
+GATEWAY_RETRIES = Metric(
+    "walrus_gateway_retries_total",
+    Kind.COUNTER,
+    "Reads and writes that the gateway repeated because a partition had moved.",
+)
+
 CATALOGUE: tuple[Metric, ...] = tuple(value for value in list(globals().values()) if isinstance(value, Metric))
 """All metrics above, in the order of a scrape."""

@@ -18,13 +18,14 @@ from walrusmq.broker.runtime.tasks import SharedWork, end_task
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.handling import Function, Route
 from walrusmq.broker.server.listener import ConnectionLimits, Listener
+from walrusmq.metrics import catalogue
 from walrusmq.protocol.messages import API_BY_KEY
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.runtime.sockets import HostPort
     from walrusmq.broker.server.connection import Connection
-    from walrusmq.metrics import Metrics
+    from walrusmq.metrics.counters import Metrics, Reading
 
 #: The APIs that only certain nodes can answer. The gateway's own node answers all others.
 FORWARDED: dict[str, Function] = {
@@ -113,6 +114,19 @@ class Gateway(Listener):
             self._forget(connection)
         else:
             self._clients[connection][1].when_empty(partial(self._forget, connection))
+
+    def readings(self) -> dict[catalogue.Metric, Reading]:
+        """The values of the gateway's metrics."""
+        own, nodes = self.metrics, self.upstreams.by_id.values()
+        return {
+            catalogue.GATEWAY_CONNECTIONS: len(self.connections),
+            catalogue.GATEWAY_ACCEPTED: own.connections_opened,
+            catalogue.GATEWAY_BYTES: {("received",): own.bytes_received, ("sent",): own.bytes_sent},
+            catalogue.GATEWAY_BUFFERED: self.memory.used_bytes,
+            catalogue.GATEWAY_FORWARDED: {(str(each.node_id),): each.forwarded for each in nodes},
+            catalogue.GATEWAY_FAILURES: {(str(each.node_id),): each.failures for each in nodes},
+            catalogue.GATEWAY_RETRIES: self.upstreams.retries,
+        }
 
     def _forget(self, connection: Connection) -> None:
         self._clients.pop(connection)[0].close()

@@ -70,7 +70,9 @@ def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> Error
     return ErrorCode.NONE
 
 
-async def _page(names: list[str], first: int, limit: int, placements: Placements, context: Context) -> DescribeTopicPartitionsResponse:
+async def _page(
+    names: list[str], first: int, limit: int, placements: Placements, context: Context
+) -> DescribeTopicPartitionsResponse:
     """Up to ``limit`` partitions, those of ``names[0]`` from ``first`` on."""
     image = context.node.image
     response = DescribeTopicPartitionsResponse()

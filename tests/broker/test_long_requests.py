@@ -38,6 +38,7 @@ MOST_PARTITIONS = MAX_RECORDS_PER_REQUEST - 1
 LONG_BATCH_BYTES = 64_000_000
 #: Other processes can make one try slow, even by the time that this thread itself has worked.
 TRIES = 3
+PORTS = ["listen_address", pytest.param("gateway_address", marks=pytest.mark.soak)]
 
 
 class MeasuredLoop(asyncio.SelectorEventLoop):
@@ -81,10 +82,11 @@ async def longest_turn_s(asking: Awaitable[Any]) -> float:
     return loop.longest_s
 
 
-def test_no_long_request_holds_the_event_loop(tmp_path: Path) -> None:
+@pytest.mark.parametrize("port", PORTS)
+def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None:
     async def scenario() -> dict[str, int]:
         too_long = {}
-        async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        async with running_node(tmp_path, fsync="never", gateway_listen=0) as node, await Wire.to(node) as wire:
             requests = LongRequests("t", await create_topic(wire, "t", PARTITIONS), ELEMENTS)
             await wire.ask(FindCoordinatorRequest(key="t"), 1)
             for key in HANDLER_MODULES:
@@ -92,7 +94,7 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path) -> None:
                 for array, request in requests.of(key, api.max_version):
                     frame = wire.frame(request, api.max_version)
                     for _ in range(TRIES):
-                        longest_s = await longest_turn_s(asyncio.to_thread(ask, node.listen_address, frame))
+                        longest_s = await longest_turn_s(asyncio.to_thread(ask, getattr(node, port), frame))
                         if longest_s <= LONGEST_TURN_S:
                             break
                     else:
@@ -103,7 +105,8 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path) -> None:
         assert runner.run(scenario()) == {}, "milliseconds of the longest turn"
 
 
-def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path) -> None:
+@pytest.mark.parametrize("port", PORTS)
+def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, port: str) -> None:
     """However long, it is neither copied nor written by the loop."""
     protocol = JoinGroupRequestProtocol(name="range", metadata=bytes(MAX_OTHER_REQUEST_BYTES - 1000))
     join = JoinGroupRequest(
@@ -111,7 +114,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path) -> 
     )
 
     async def scenario() -> dict[str, float]:
-        async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        async with running_node(tmp_path, fsync="never", gateway_listen=0) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", max_message_bytes=str(LONG_BATCH_BYTES + 1000))
             await wire.ask(FindCoordinatorRequest(key="g"), 1)
             frames = {
@@ -120,7 +123,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path) -> 
             }
             longest_s = {}
             for name, frame in frames.items():
-                asking = (longest_turn_s(asyncio.to_thread(ask, node.listen_address, frame)) for _ in range(TRIES))
+                asking = (longest_turn_s(asyncio.to_thread(ask, getattr(node, port), frame)) for _ in range(TRIES))
                 longest_s[name] = min([await each for each in asking])
             assert node.led.find("t", 0, -1).log_end_offset == TRIES
             return longest_s

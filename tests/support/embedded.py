@@ -56,11 +56,18 @@ class Wire:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
+        self.client_id = "test"
         self._correlation_id = 0
 
     @classmethod
     async def to(cls, node: Node) -> Wire:
         return cls(*await asyncio.open_connection(*node.listen_address, limit=1 << 27))
+
+    @classmethod
+    async def through(cls, node: Node) -> Wire:
+        """A connection to the node's gateway."""
+        assert node.gateway_address is not None
+        return cls(*await asyncio.open_connection(*node.gateway_address, limit=1 << 27))
 
     async def __aenter__(self) -> Wire:
         return self
@@ -81,7 +88,9 @@ class Wire:
         key = schema_of(type(request)).api_key
         assert key is not None
         self._correlation_id += 1
-        header = RequestHeader(api_key=key, api_version=version, correlation_id=self._correlation_id, client_id="test")
+        header = RequestHeader(
+            api_key=key, api_version=version, correlation_id=self._correlation_id, client_id=self.client_id
+        )
         body = codec(RequestHeader, request_header_version(key, version)).encode(header)
         body += codec(type(request), version).encode(request)
         return struct.pack(">i", len(body)) + body

@@ -43,6 +43,12 @@ class RandomRequests:
         self._chance = random.Random()
         self._deletes = False
 
+    def request(self, key: int, version: int, seed: int) -> Any:
+        """A request that any broker can decode."""
+        self._chance = random.Random(seed)
+        self._deletes = key == DELETE_TOPICS
+        return self._structure(API_BY_KEY[key].request, version)
+
     def frame(self, key: int, version: int, seed: int) -> bytes:
         """A whole frame that any broker can decode."""
         self._chance = chance = random.Random(seed)

@@ -1,0 +1,291 @@
+"""What a client of the gateway sees of three nodes, request by request."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import AsyncIterator, Iterator
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded_clusters import leading, put, roll, three_nodes
+from support.live_events import get
+from support.random_requests import ROUTES, RandomRequests
+from support.reading import found_in, only_partition
+
+from walrusmq.broker.gateway import upstreams
+from walrusmq.broker.gateway.listener import FORWARDED, Gateway
+from walrusmq.broker.node import Node
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+Nodes = tuple[Node, Node, Node]
+#: With so long a lease, no node is declared dead during a test.
+SETTINGS: dict[str, Any] = {
+    "gateway_listen": 0,
+    "lease_ms": 60_000,
+    "fsync": "never",
+    "auto_leader_rebalance_enable": "false",
+}
+FOREVER_MS = 200_000
+BROKER = 4
+_numbers = count()
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def nodes(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Nodes]:
+    async with three_nodes(tmp_path_factory.mktemp("nodes"), advertised_listener="nowhere.invalid:1", **SETTINGS) as up:
+        yield up
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
+    """A connection to the gateway of node 2. When it closes, nothing may be left of it."""
+    async with await Wire.through(nodes[1]) as wire:
+        yield wire
+    await until(lambda: not any(node.listener.connections or node.services.waiting_fetches for node in nodes))
+    await until(lambda: gateway(nodes[1]).memory.used_bytes == 0)
+
+
+@pytest.fixture(autouse=True)
+def _no_errors_in_the_log(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+    yield
+    assert [each.getMessage() for each in caplog.get_records("call") if each.levelno >= logging.ERROR] == []
+
+
+def gateway(node: Node) -> Gateway:
+    assert node.gateway is not None
+    return node.gateway
+
+
+async def spread_topic(wire: Wire, nodes: Nodes, name: str = "") -> str:
+    """A new topic whose partitions 0, 1 and 2 are on nodes 1, 2 and 3."""
+    name = name or f"topic-{next(_numbers)}"
+    await create_topic(wire, name, 3)
+    await until(lambda: all(name in node.image.topics_by_name for node in nodes))
+    for index in range(3):
+        if leading(nodes, name, index) is not nodes[index]:
+            await roll(nodes, name, index + 1, index)
+    return name
+
+
+def fetch_all(topic: str, *offsets: int, **fields: Any) -> FetchRequest:
+    wanted = [
+        FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1 << 20)
+        for index, offset in enumerate(offsets)
+    ]
+    topics = [FetchTopic(topic=topic, partitions=wanted)] if wanted else []
+    return FetchRequest(**{"min_bytes": 1, "max_wait_ms": FOREVER_MS, "topics": topics} | fields)
+
+
+def values_in(response: Any) -> dict[int, Any]:
+    """The values of each partition in a Fetch response, or its error."""
+    partitions = [data for topic in response.responses for data in topic.partitions]
+    return {data.partition_index: data.error_code or [value for _, value in found_in(data)] for data in partitions}
+
+
+async def test_every_gateway_shows_the_same_broker_and_no_address_but_its_own(nodes: Nodes, wire: Wire) -> None:
+    await spread_topic(wire, nodes)
+    for node in nodes:
+        async with await Wire.through(node) as other, await Wire.to(node) as direct:
+            assert len((await direct.ask(MetadataRequest(topics=None), 12)).brokers) == 3
+            metadata = await other.ask(MetadataRequest(topics=None), 12)
+            cluster = await other.ask(DescribeClusterRequest(), 2)
+            found = await other.ask(FindCoordinatorRequest(coordinator_keys=list("abc")), 4)
+            hello = ApiVersionsRequest(
+                client_software_name="a", client_software_version="1", cluster_id=node.cluster_id, node_id=1
+            )
+            assert (await other.ask(hello, 5)).error_code == 0
+        named = [*metadata.brokers, *found.coordinators]
+        assert {(each.host, each.port) for each in (*named, *cluster.brokers)} == {node.gateway_address}
+        assert {each.node_id for each in named} == {metadata.controller_id} == {1}
+        partitions = [each for topic in metadata.topics for each in topic.partitions]
+        assert {(each.leader_id, *each.replica_nodes, *each.isr_nodes) for each in partitions} == {(1, 1, 1)}
+
+
+async def test_a_client_can_name_the_address_that_it_dialed(tmp_path: Path) -> None:
+    told = {
+        "app": ("balancer", 7),
+        "app,via=localhost:4711": ("localhost", 4711),
+        "via=[::1]:5": ("::1", 5),
+        "via=host:99999": ("balancer", 7),
+        "trivia=host:1": ("balancer", 7),
+    }
+    starting = running_node(tmp_path, gateway_listen=0, gateway_advertised_listener="balancer:7")
+    async with starting as node, await Wire.through(node) as wire:
+        for client_id, address in told.items():
+            wire.client_id = client_id
+            (broker,) = (await wire.ask(MetadataRequest(topics=[]), 12)).brokers
+            assert (broker.host, broker.port) == address
+
+
+@pytest.mark.parametrize("is_idempotent", [True, False])
+async def test_pipelined_batches_keep_their_order_over_rotations(nodes: Nodes, wire: Wire, is_idempotent: bool) -> None:
+    topic = await spread_topic(wire, nodes)
+
+    async def rotate() -> None:
+        for node_id in (2, 3, 1) * 3:
+            await roll(nodes, topic, node_id)
+
+    rotating, sent, answered = asyncio.create_task(rotate()), 0, 0
+    while not rotating.done() or answered < sent:
+        while not rotating.done() and sent - answered < 20:
+            request = produce(topic, batch_of(b"x", producer=Producer(7, 0, sent) if is_idempotent else NO_PRODUCER))
+            wire.send(request, 12)
+            sent += 1
+        response = await wire.receive(request, 12)
+        outcome = only_partition(response)
+        assert (outcome.error_code, outcome.base_offset) == (0, answered), outcome.error_message
+        assert (outcome.current_leader.leader_id, response.node_endpoints) == (-1, [])
+        answered += 1
+    await rotating
+
+
+async def test_records_without_acks_arrive_although_their_producer_has_left(nodes: Nodes, wire: Wire) -> None:
+    topic = await spread_topic(wire, nodes)
+    for _ in range(50):
+        wire.send(produce(topic, batch_of(b"x"), acks=0), 9)
+    wire.writer.close()
+    await until(lambda: nodes[0].led.find(topic, 0, -1).high_watermark == 50)
+
+
+async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(nodes: Nodes, wire: Wire) -> None:
+    topic = await spread_topic(wire, nodes)
+    first = await wire.ask(fetch_all(topic, 0, 0, 0, session_epoch=0, max_wait_ms=0), 12)
+    assert values_in(first) == {0: [], 1: [], 2: []}
+    request = fetch_all(topic, session_id=first.session_id, session_epoch=1)
+    wire.send(request, 12)
+    await until(lambda: all(node.services.waiting_fetches for node in nodes))
+    await roll(nodes, topic, 3)
+    await put(nodes, topic, b"moved")
+    assert values_in(await wire.receive(request, 12)) == {0: [b"moved"]}
+    # node 2 may still be waiting for the last fetch, which must not hold up this request
+    assert only_partition(await wire.ask(produce(topic, batch_of(b"next"), partition=1), 9)).error_code == 0
+    request = fetch_all(topic, 1, session_id=first.session_id, session_epoch=2)
+    request.topics[0].partitions[0].current_leader_epoch = 0
+    assert values_in(await wire.ask(request, 12)) == {1: [b"next"]}
+    assert (await wire.ask(request, 12)).error_code == ErrorCode.INVALID_FETCH_SESSION_EPOCH
+    assert not any(node.services.fetch_sessions for node in nodes)
+
+
+async def test_the_limits_of_a_fetch_count_for_all_nodes_together(nodes: Nodes, wire: Wire) -> None:
+    topic, value = await spread_topic(wire, nodes), bytes(100_000)
+    for index in range(3):
+        await put(nodes, topic, value, partition=index)
+    assert values_in(await wire.ask(fetch_all(topic, 0, 0, 0, max_bytes=10), 12)) == {0: [value], 1: [], 2: []}
+    for enough in ({"min_bytes": 300_000}, {"min_bytes": 900_000, "max_wait_ms": 20}):
+        assert values_in(await wire.ask(fetch_all(topic, 0, 0, 0, **enough), 12)) == {
+            0: [value],
+            1: [value],
+            2: [value],
+        }
+    errors = {0: [], 1: [], 2: ErrorCode.OFFSET_OUT_OF_RANGE, 3: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
+    assert values_in(await wire.ask(fetch_all(topic, 1, 1, 9, 0), 12)) == errors
+
+
+async def test_each_node_answers_for_its_configs_and_its_disk(nodes: Nodes, wire: Wire) -> None:
+    resources = [
+        DescribeConfigsResource(resource_type=BROKER, resource_name=name, configuration_keys=["node.id"])
+        for name in "312"
+    ]
+    described = await wire.ask(DescribeConfigsRequest(resources=resources), 4)
+    assert [each.configs[0].value for each in described.results] == list("312")
+    folders = [each.log_dir for each in (await wire.ask(DescribeLogDirsRequest(topics=None), 4)).results]
+    assert folders == [f"node-{node.node_id}:{node.store.folder}" for node in nodes]
+    _, _, page = await get(nodes[1], "/metrics")
+    assert 'walrus_gateway_forwarded_total{to="3"}' in str(page)
+
+
+async def ask_at_random(node: Node, seeds: range) -> None:
+    """Send odd requests of each forwarded API and version. Each gets an answer, unless it asks for none."""
+    maker = RandomRequests(node.image.topics_by_name["t"].id)
+    for key, version in ROUTES:
+        if API_BY_KEY[key].name not in FORWARDED:
+            continue
+        async with await Wire.through(node) as wire:
+            for seed in seeds:
+                request = maker.request(key, version, seed * 100 + version)
+                for name, value in {
+                    "acks": 1,
+                    "max_wait_ms": 1,
+                    "session_timeout_ms": 1,
+                    "validate_only": True,
+                }.items():
+                    if hasattr(request, name):
+                        setattr(request, name, value)
+                await wire.ask(request, version)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seeds", [range(3), pytest.param(range(100), marks=[pytest.mark.soak, pytest.mark.timeout(900)])]
+)
+async def test_odd_requests_are_answered_also_while_a_node_is_down(tmp_path: Path, seeds: range) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
+        await spread_topic(wire, nodes, "t")
+        await wire.ask(FindCoordinatorRequest(key="g"), 1)
+        await ask_at_random(nodes[0], seeds)
+        await nodes[1].kill()
+        await ask_at_random(nodes[0], seeds)
+        await until(lambda: gateway(nodes[0]).memory.used_bytes == 0)
+
+
+async def test_a_connection_outlives_a_node_and_never_writes_to_a_stranger_at_its_address(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
+        topic = await spread_topic(wire, nodes)
+        waiting, writing = fetch_all(topic, 0, 0, 0), produce(topic, batch_of(b"x"), partition=2)
+        wire.send(waiting, 12)
+        await until(lambda: bool(nodes[2].services.waiting_fetches))
+        await nodes[2].kill()
+        assert values_in(await wire.receive(waiting, 12)) == {0: [], 1: [], 2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        async with running_node(tmp_path / "stranger", node_id=3) as stranger:
+            nodes[0].image.nodes[3].listeners["CLIENT"] = stranger.listen_address
+            refused = only_partition(await wire.ask(writing, 9))
+        assert refused.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert refused.error_message == "the gateway can't reach node 3: something else answers at its address"
+        async with running_node(tmp_path / "3", **SETTINGS) as back:
+            await until(lambda: nodes[0].image.nodes[3].listeners["CLIENT"] == back.listen_address)
+            assert only_partition(await wire.ask(writing, 9)).base_offset == 0
+            assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: [b"x"]}
+
+
+async def test_a_silent_node_holds_producers_back_until_it_is_given_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upstreams, "CHECK_S", 0.005)
+    monkeypatch.setattr(upstreams, "MAX_SILENT_CHECKS", 1_000_000)
+    limit_bytes = 2_000_000
+    async with (
+        three_nodes(tmp_path, max_buffered_bytes=limit_bytes, **SETTINGS) as nodes,
+        await Wire.through(nodes[0]) as wire,
+    ):
+        request = produce(await spread_topic(wire, nodes), batch_of(bytes(100_000)), partition=2)
+        (connection,) = gateway(nodes[0]).connections
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            nodes[0].image.nodes[3].listeners["CLIENT"] = silent.getsockname()
+            for _ in range(100):
+                wire.send(request, 9)
+            await until(lambda: not connection._is_reading)
+            assert gateway(nodes[0]).memory.used_bytes < 2 * limit_bytes
+            monkeypatch.setattr(upstreams, "MAX_SILENT_CHECKS", 1)
+            codes = {only_partition(await wire.receive(request, 9)).error_code for _ in range(100)}
+        assert codes == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
+        nodes[0].image.nodes[3].listeners["CLIENT"] = nodes[2].listen_address
+        await until(lambda: gateway(nodes[0]).upstreams.by_id[3].silent_checks == 0)
+        monkeypatch.undo()
+        assert only_partition(await wire.ask(request, 9)).base_offset == 0
