@@ -23,11 +23,11 @@ NODES = 3
 class LocalNode:
     """A data folder, and the process that serves it while it is up. It keeps its addresses from its first start on."""
 
-    def __init__(self, folder: Path, join: str | None, program: Sequence[str] = ()) -> None:
+    def __init__(self, folder: Path, settings: dict[str, str], program: Sequence[str] = ()) -> None:
         folder.mkdir()
         self.folder = folder
         self._program = program
-        self._settings = {} if join is None else {"join": join}
+        self._settings = settings
         self._process: subprocess.Popen[bytes]
 
     def start(self) -> float:
@@ -40,6 +40,8 @@ class LocalNode:
         facts = wait_ready(self._process, ready)
         took_s = time.perf_counter() - began
         self._settings |= {"listen": str(facts["listen"]), "internal.listen": str(facts["internal_listen"])}
+        if "gateway.listen" in self._settings:
+            self._settings["gateway.listen"] = str(facts["gateway_listen"])
         return took_s
 
     def stop(self) -> None:
@@ -61,19 +63,25 @@ class LocalNode:
         return self._settings["internal.listen"]
 
     @property
+    def gateway(self) -> str:
+        """The address of its gateway."""
+        return self._settings["gateway.listen"]
+
+    @property
     def target(self) -> Target:
         """It alone, as what is measured."""
         return Target(self._settings["listen"], self._process.pid)
 
 
 @contextlib.contextmanager
-def local_cluster(program: Sequence[str] = ()) -> Iterator[list[LocalNode]]:
+def local_cluster(program: Sequence[str] = (), settings: dict[str, str] | None = None) -> Iterator[list[LocalNode]]:
     """Nodes that all vote. ``program`` stands in for ``walrusmq``."""
     with tempfile.TemporaryDirectory() as name:
         nodes: list[LocalNode] = []
         try:
             for number in range(NODES):
-                node = LocalNode(Path(name) / f"node{number + 1}", nodes[0].internal if nodes else None, program)
+                join = {"join": nodes[0].internal} if nodes else {}
+                node = LocalNode(Path(name) / f"node{number + 1}", join | (settings or {}), program)
                 node.start()
                 nodes.append(node)
             asyncio.run(_wait_for_votes(nodes[0].target))

@@ -234,8 +234,9 @@ class PythonClient(Client):
 
         def describe_metadata_quorum() -> None:
             (log,) = admin.describe_metadata_quorum()["topics"][0]["partitions"]
-            require(sorted(each["replica_id"] for each in log["current_voters"]) == nodes, "all nodes as voters")
-            require(log["leader_id"] in nodes and log["high_watermark"] > 0, "a leader and its high watermark")
+            voters = {each["replica_id"] for each in log["current_voters"]}
+            require(voters >= set(nodes), "all brokers among the voters")
+            require(log["leader_id"] in voters and log["high_watermark"] > 0, "a leader and its high watermark")
 
         def list_config_resources() -> None:
             found = admin.list_config_resources()

@@ -228,9 +228,14 @@ func (a *adminCalls) describeQuorum() {
 	request.Topics = append(request.Topics, topic)
 	found := scenarios.Got(request.RequestWith(patience(), a.kafka))
 	scenarios.Must(kerr.ErrorForCode(found.ErrorCode))
-	log, brokers := found.Topics[0].Partitions[0], a.brokers()
-	scenarios.Require(len(log.CurrentVoters) == len(brokers), "%d voters, not %d", len(brokers), len(log.CurrentVoters))
-	scenarios.Require(slices.Contains(brokers, log.LeaderID) && log.HighWatermark > 0, "a leader and its high watermark")
+	log, voters := found.Topics[0].Partitions[0], []int32{}
+	for _, voter := range log.CurrentVoters {
+		voters = append(voters, voter.ReplicaID)
+	}
+	for _, broker := range a.brokers() {
+		scenarios.Require(slices.Contains(voters, broker), "broker %d among the voters", broker)
+	}
+	scenarios.Require(slices.Contains(voters, log.LeaderID) && log.HighWatermark > 0, "a leader and its high watermark")
 }
 
 func (a *adminCalls) describeProducers() {

@@ -164,8 +164,8 @@ final class AdminCalls {
     private Object describeMetadataQuorum() throws Exception {
         var quorum = Client.wait(admin.describeMetadataQuorum().quorumInfo());
         var voters = quorum.voters().stream().map(QuorumInfo.ReplicaState::replicaId).sorted().toList();
-        return holds(voters.equals(nodes) && nodes.contains(quorum.leaderId()) && quorum.highWatermark() > 0,
-            "all nodes as voters, and a leader");
+        return holds(voters.containsAll(nodes) && voters.contains(quorum.leaderId()) && quorum.highWatermark() > 0,
+            "all brokers among the voters, and a leader");
     }
 
     private Object deleteTopic() throws Exception {
