@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.apache_kafka import running_kafka
+from support.pages import Terminal, snippets
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
 LIMIT_S = 100.0
@@ -46,8 +47,9 @@ def test_the_tests_on_the_page_pass(files: Path) -> None:
 def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: Path) -> None:
     """Those that break the broker, or set it up, are skipped."""
     with running_kafka(tmp_path) as address:
-        told = run(files, *PYTEST, f"--walrus-bootstrap={address}", "-rs")
-    assert "6 passed, 4 skipped" in told, told
+        (command,) = snippets("docs/testing.md")
+        told = Terminal(files).run(command.replace("localhost:9092", address))
+    assert "8 passed, 4 skipped" in told, told
 
 
 def test_the_script_on_the_page_runs(files: Path) -> None:

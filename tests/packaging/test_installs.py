@@ -8,11 +8,13 @@ import shutil
 import subprocess
 import sys
 import venv
+from contextlib import closing
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
 from support.broker_process import BrokerProcess
+from support.pages import Terminal, snippets
 
 ROOT = Path(__file__).parents[2]
 PARTS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol", "pyproject.toml", "README.md", "LICENSE")
@@ -119,6 +121,14 @@ def test_the_readme_installs_even_without_venv(source: Path, readme_steps: list[
     shutil.copytree(source, clone, symlinks=True)
     run_at_home(tmp_path / "home", WITHOUT_VENV, " && ".join(readme_steps[:2]), clone)
     check_works(tmp_path / "home" / ".walrusmq" / "bin", tmp_path / "work")
+
+
+def test_the_readme_serves_with_uvx(source: Path, tmp_path: Path) -> None:
+    (command,) = (snippet for snippet in snippets("README.md") if snippet.startswith("uvx"))
+    with closing(Terminal(shutil.copytree(source, tmp_path / "clone", symlinks=True))) as terminal:
+        terminal.environment |= {"UV_PYTHON": sys.executable, "UV_CACHE_DIR": str(tmp_path / "cache")}
+        terminal.serve(command)
+        assert terminal.run("walrusmq produce greetings hello") == "sent 1 record to greetings\n"
 
 
 def test_a_release_holds_all_modules_and_nothing_beside_them(source: Path, wheel: Path) -> None:

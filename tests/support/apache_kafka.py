@@ -1,9 +1,10 @@
-"""A node of Apache Kafka, where there is one at hand: to hold WalrusMQ and its clients to it."""
+"""A real Apache Kafka broker to compare with. Maven fetches it."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -16,9 +17,22 @@ from support.broker_process import free_address
 
 from walrusmq.client import Admin, ClientError
 
-KAFKA = Path(__file__).parents[3] / "shared" / "bench" / "kafka.sh"
-"""Formats and runs a node of Apache Kafka."""
-KAFKA_SETTINGS = "group.initial.rebalance.delay.ms=0"
+POM = Path(__file__).with_name("apache-kafka") / "pom.xml"
+PROPERTIES = """
+process.roles=broker,controller
+node.id=1
+listeners=PLAINTEXT://{address},CONTROLLER://{controller}
+controller.listener.names=CONTROLLER
+controller.quorum.voters=1@{controller}
+log.dirs={folder}/log
+log.cleaner.dedupe.buffer.size=4194304
+offsets.topic.replication.factor=1
+offsets.topic.num.partitions=3
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+group.initial.rebalance.delay.ms=0
+"""
+CLUSTER_ID = "d2FscnVzbXEtdGVzdHMtMQ"
 KAFKA_START_S = 100
 
 
@@ -28,20 +42,29 @@ def running_kafka(folder: Path) -> Iterator[str]:
     if running := os.environ.get("KAFKA_BOOTSTRAP"):
         yield running
         return
-    if not KAFKA.exists():
-        pytest.skip("Apache Kafka isn't at hand")
-    address = free_address()
-    port = address.rpartition(":")[2]
-    environment = {**os.environ, "KAFKA_EXTRA_PROPS": KAFKA_SETTINGS, "KAFKA_HEAP_OPTS": "-Xmx512M -Xms256M"}
-    subprocess.run([KAFKA, "format", port, folder], env=environment, check=True, capture_output=True)
+    java = ["java", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", _class_path(folder)]
+    address, properties = free_address(), folder / "server.properties"
+    properties.write_text(PROPERTIES.format(address=address, controller=free_address(), folder=folder))
+    subprocess.run([*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", properties], check=True)
     with (folder / "output").open("wb") as log:
-        process = subprocess.Popen([KAFKA, "run", port, folder], env=environment, stdout=log, stderr=log)
+        process = subprocess.Popen([*java, "kafka.Kafka", properties], stdout=log, stderr=log)
     try:
         asyncio.run(_answers(address))
         yield address
     finally:
         process.send_signal(signal.SIGKILL)
         process.wait()
+
+
+def _class_path(folder: Path) -> str:
+    if not (shutil.which("java") and shutil.which("mvn")):
+        pytest.skip("Apache Kafka needs java and mvn")
+    listing = folder / "classpath"
+    command = ["mvn", "-q", "-B", "-f", str(POM), f"-Dmdep.outputFile={listing}", "dependency:build-classpath"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.skip(f"Maven can't fetch Apache Kafka: {done.stdout[:300]}")
+    return listing.read_text()
 
 
 async def _answers(address: str) -> None:

@@ -99,15 +99,11 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
             ready_file.write(dataclasses.asdict(_readiness(node)))
     except OSError as error:
         return _fail_to_write(node.settings, error)
-    readiness = dataclasses.asdict(_readiness(node))
-    if node.settings.log_format == "json" and not as_json:  # container runtimes mix standard output into the log
-        logger.info("%s", _start_line(node), extra=readiness)
-    else:
-        say(json.dumps(readiness) if as_json else _start_line(node))
-    collect_garbage_quickly()
     allocator = asyncio.get_running_loop().call_later(ALLOCATOR_DELAY_S, keep_freed_memory)
     try:
         with noted(str(Address(*node.listen_address)), node.cluster_id):
+            _announce(node, as_json)
+            collect_garbage_quickly()
             await node.has_failed.wait()
         return _code_for(node.failure)
     except asyncio.CancelledError:
@@ -118,6 +114,14 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
         if ready_file:
             ready_file.remove()
     return 0
+
+
+def _announce(node: Node, as_json: bool) -> None:
+    readiness = dataclasses.asdict(_readiness(node))
+    if node.settings.log_format == "json" and not as_json:  # container runtimes mix standard output into the log
+        logger.info("%s", _start_line(node), extra=readiness)
+    else:
+        say(json.dumps(readiness) if as_json else _start_line(node))
 
 
 def _stop_at_signals() -> None:

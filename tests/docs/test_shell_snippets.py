@@ -1,0 +1,81 @@
+"""The shell commands in the docs work. Only ports, paths and the length of long runs differ from the pages."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.pages import ROOT, Terminal, commands, snippets
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+FOUND, ROLL_OVER, DRAIN, RECOVER = map(commands, snippets("docs/clusters.md"))
+
+
+@pytest.fixture
+def terminal(tmp_path: Path) -> Iterator[Terminal]:
+    with closing(Terminal(tmp_path)) as terminal:
+        yield terminal
+
+
+@pytest.fixture
+def cluster(terminal: Terminal) -> Terminal:
+    """The two nodes from the top of the page, and a third."""
+    first, second, nodes = FOUND
+    terminal.serve(first)
+    (founder,) = json.loads(terminal.run(f"{nodes} --json"))["nodes"]
+    second = second.replace("9192", "0").replace("127.0.0.1:9093", founder["internal_listen"])
+    terminal.serve(second)
+    terminal.serve(second.replace("two", "three"))
+    terminal.run("walrusmq produce logs hello")
+    return terminal
+
+
+def test_a_cluster_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
+    assert "node 3 leads" in cluster.run("\n".join(ROLL_OVER))
+    assert "node 2 leads nothing" in cluster.run("\n".join(DRAIN))
+    ((remove, *_, removed),) = map(commands, snippets("docs/clusters.md", "console"))
+    assert cluster.run(remove.removeprefix("$ ")).splitlines()[-1] == removed
+
+
+def test_a_node_recovers_without_the_lost_ones(cluster: Terminal) -> None:
+    cluster.close()
+    look, recover, serve = (line.replace("FOLDER", "walrus-data") for line in RECOVER)
+    assert "Voters: 1, 2, 3" in cluster.run(look)
+    assert json.loads(cluster.run(f"{look} --json"))["voters"] == [1, 2, 3]
+    cluster.run(recover, typed="y\n")
+    cluster.serve(serve)
+    assert cluster.run("walrusmq topics list --quiet") == "logs\n"
+
+
+def test_a_backup_is_restored(terminal: Terminal) -> None:
+    back_up, restore = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
+    terminal.serve("walrusmq serve")
+    terminal.run("walrusmq produce logs before")
+    terminal.close()  # tests/clients/test_backup.py copies a running node, where cp may miss a temporary file
+    terminal.run(back_up)
+    terminal.serve(restore)
+    assert terminal.run("walrusmq consume logs") == "before\n"
+
+
+@pytest.mark.parametrize("command", commands("".join(snippets("docs/simulation.md"))))
+def test_the_simulator_runs(command: str) -> None:
+    short = command.replace(".venv/bin/", "").replace("--minutes 10", "--minutes 1")
+    assert "virtual" in Terminal(ROOT).run(f"{short} --seeds 1 --processes 1")
+
+
+@pytest.mark.skipif(not shutil.which("chrt"), reason="needs Linux")
+@pytest.mark.parametrize("command", commands("".join(snippets("docs/performance.md"))))
+def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
+    """One short figure each: tests/benchmarks/ covers the others."""
+    if "chrt" in command and subprocess.run(["chrt", "-f", "10", "true"], check=False).returncode:
+        command = command.replace("chrt -f 10", "")  # real-time priority needs privileges
+    cpu = min(os.sched_getaffinity(0))
+    short = f"--runs 1 --scale 0.02 --only 'end to end' --pin-broker {cpu} --pin-client {cpu} --json {tmp_path}/out"
+    assert "end to end" in Terminal(ROOT).run(f"{command.replace('.venv/bin/', '')} {short}")
