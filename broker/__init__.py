@@ -1,1 +1,1 @@
-"""The broker of one node. ``node.py`` puts its rooms together; each room's ``__init__.py`` says what is where."""
+"""A single node's broker. ``node.py`` assembles the subpackages, and each ``__init__.py`` describes its files."""

@@ -1,4 +1,4 @@
-"""The data folder of a node: held by one process at a time, and marked with whose it is.
+"""A node's data folder. One process locks it at a time, and it records which node owns it.
 
 ``node.json`` says which node of which cluster the folder belongs to, and in which format it is written.
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from walrusmq.segments.files import Files
 
-#: What this version writes, and the newest that it reads.
+#: The format that this version writes, and the newest that it reads.
 FORMAT_VERSION = 1
 #: The id of the first node of a cluster, where none is given.
 FIRST_NODE_ID = 1
@@ -25,12 +25,12 @@ MAX_IDENTITY_BYTES = 1 << 16
 
 LOCK_NAME = "lock"
 IDENTITY_NAME = "node.json"
-#: Where the identity is written before it gets its name.
+#: The temporary file for the identity, before it is renamed.
 NEW_IDENTITY_NAME = IDENTITY_NAME + ".new"
-#: Folders that are only there once a node has lived here.
+#: Folders that exist only after a node has run here.
 DATA_NAMES = ("metadata", "topics")
-#: What a new folder may hold: the traces of a first start that was cut short, and what a file system makes by itself.
-#: Names that begin with a dot (snapshots, mount helpers) may be there too.
+#: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
+#: that begin with a dot (snapshots, mount helpers) may be there too.
 HARMLESS_NAMES = frozenset({LOCK_NAME, NEW_IDENTITY_NAME, "lost+found"})
 
 
@@ -39,36 +39,36 @@ class DataFolderError(Exception):
 
 
 class FolderInUse(DataFolderError):
-    """Another node, in this process or another, has the folder."""
+    """Another node, in this process or another, has locked the folder."""
 
 
 class IdentityMismatch(DataFolderError):
-    """The folder belongs to another node or another cluster than the one that is to be started."""
+    """The folder belongs to a different node or cluster."""
 
 
 class FolderFormatError(DataFolderError):
-    """What is in the folder can't be read by this version."""
+    """This version can't read the folder's format."""
 
 
 class ForeignFolder(DataFolderError):
-    """The folder holds things, and none of them says that it is a node's."""
+    """The folder isn't empty, and isn't a node's data folder."""
 
 
 class MetadataMissing(DataFolderError):
-    """There are topics, and no metadata log that says which."""
+    """The folder has topics, but no metadata log."""
 
 
 class OwnCluster(DataFolderError):
-    """The folder's node is the only one of a cluster, and is to join another."""
+    """The node is told to join a cluster, but is already the only member of its own."""
 
 
 class MembersUnknown(DataFolderError):
-    """The node has been taken into a cluster and stopped before it heard of the other members."""
+    """The node joined a cluster, but stopped before it learned the other members."""
 
 
 @dataclass(slots=True)
 class Identity:
-    """Which node this is. ``node.json`` keeps it, all but the incarnation."""
+    """Which node this is. ``node.json`` stores everything except the incarnation."""
 
     node_id: int
     cluster_id: str
@@ -78,7 +78,7 @@ class Identity:
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
     def take(self, found: Identity) -> None:
-        """Be the node whose data folder was opened: the parts of a node are handed this object before that."""
+        """Adopt the opened folder's identity in place, because the node's components already hold this object."""
         self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
 
 
@@ -91,10 +91,10 @@ class DataFolder:
         self._lock_fd: int | None = None
 
     def open(self, node_id: int | None, cluster_id: str | None, *, may_found: bool = True) -> Identity | None:
-        """Create the folder if need be, take its lock, and say whose it is.
+        """Create the folder if needed, lock it, and return its identity.
 
-        Ids that aren't given are the stored ones, in a new folder 1 and a random one; without ``may_found`` a new
-        folder is nobody's, until `keep`. Raises DataFolderError.
+        Omitted ids default to the stored ones, or in a new folder to node 1 and a random cluster id. Without
+        ``may_found``, a new folder has no identity until `keep`. Raises DataFolderError.
         """
         assert self._lock_fd is None, "the data folder is already open"
         try:
@@ -123,14 +123,14 @@ class DataFolder:
         return identity
 
     def keep(self, identity: Identity) -> None:
-        """The folder, which was new, belongs to this node from now on. Raises DataFolderError."""
+        """Store this node's identity in a new folder. Raises DataFolderError."""
         try:
             self._write_identity(identity)
         except OSError as error:
             raise DataFolderError(f"can't write {self.path / IDENTITY_NAME}: {error.strerror or error}") from error
 
     def close(self) -> None:
-        """Let go of the folder. The lock file stays: to remove it would race with the next process that takes it."""
+        """Unlock the folder. The lock file stays: removing it would race with the next process that takes it."""
         if self._lock_fd is not None:
             os.close(self._lock_fd)
             self._lock_fd = None
@@ -144,7 +144,7 @@ class DataFolder:
             ) from None
 
     def _refuse_foreign(self) -> None:
-        """Before anything is written: a folder with things in it must say that it is a node's."""
+        """Before writing anything, refuse a non-empty folder that isn't a data folder."""
         names = self._files.listdir(str(self.path))
         if IDENTITY_NAME in names:
             return
@@ -192,7 +192,7 @@ class DataFolder:
         return _parse_identity(content, path)
 
     def _write_identity(self, identity: Identity) -> None:
-        """Written aside, synced and renamed: after a crash there is all of it or nothing."""
+        """Write the identity atomically: to a temporary file, which is synced and renamed."""
         path = str(self.path / IDENTITY_NAME)
         aside = str(self.path / NEW_IDENTITY_NAME)
         stored: dict[str, object] = {
@@ -237,7 +237,7 @@ def new_cluster_id() -> str:
 
 
 def _user_name() -> str:
-    """Whom this process runs as: the name, or the number where the system has no name for it."""
+    """The name of this process's user, or the uid if it has no name."""
     import pwd
 
     try:

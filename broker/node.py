@@ -1,4 +1,4 @@
-"""A node: one data folder, its listeners, and everything between. An ordinary object: several live in one process."""
+"""A node: one data folder, its listeners, and everything in between. One process can run several."""
 
 from __future__ import annotations
 
@@ -80,15 +80,16 @@ logger = logging.getLogger("walrusmq.node")
 
 T = TypeVar("T")
 
-#: A stop takes no longer, whatever clients, the cluster and the disk do. The waits below leave some of it for the disk.
+#: The time limit for a shutdown, whatever clients, the cluster and the disk do. The waits below leave part of it for
+#: the disk.
 MAX_STOP_S = 2.7
-#: How long a stop waits until requests in work are answered and the answers have left.
+#: How long a shutdown waits for requests in progress, and for their responses to be sent.
 STOP_GRACE_S = 1.0
 #: How long a stop waits until rollovers are recorded; the next start finishes the others.
 ROLLOVERS_GRACE_S = 0.4
-#: How long a stop waits until the other nodes know of it; without a majority they can't.
+#: How long a shutdown tries to notify the other nodes, which needs a majority.
 FAREWELL_S = 0.8
-#: Lines of /readyz of one kind.
+#: The limit on /readyz lines of each kind.
 MAX_REASONS = 20
 
 
@@ -96,7 +97,7 @@ class Node:
     """A broker in the running event loop: ``async with Node(settings) as node``, or ``start`` and ``stop``.
 
     ``start`` raises OSError for an address that can't be listened on, and the errors of ``data_folder`` for a folder
-    that can't be used. A test may give it ``files``, a ``clock``, and a ``new_route`` with faults before its handlers.
+    that can't be used. A test may give it ``files``, a ``clock``, and a ``new_route`` that injects faults.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class Node:
         clock: Clock | None = None,
         new_route: NewRoute = Route,
     ) -> None:
-        #: A copy: what is changed at run time changes it.
+        #: A copy, because run-time changes modify it.
         self.settings = copy.copy(settings)
         settings = self.settings
         self.clock: Clock = clock if clock is not None else SystemClock()
@@ -123,7 +124,7 @@ class Node:
         self.gateway: Gateway | None = None
         self.gateway_address: tuple[str, int] | None = None
         self.is_serving = False
-        #: Whether `stop` has returned while the disk still holds up the rest of it.
+        #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines()
         self.shared_work = SharedWork()
@@ -229,7 +230,7 @@ class Node:
 
     @property
     def bootstrap_servers(self) -> str:
-        """The address for clients, as they take it: ``host:port``."""
+        """The address to give to clients: ``host:port``."""
         return str(Address(*self.listen_address))
 
     async def start(self) -> None:
@@ -267,7 +268,8 @@ class Node:
         await self._serve_http()
         await self.cluster.register(self.listen_address)
         await self._end_draining()
-        self.take_changed_settings()  # among others, a node hears of what its own log has while it registers
+        # in a cluster, a node learns which of its log entries are committed while it registers
+        self.take_changed_settings()
         await record_found_segments(self.me, self.image, self.proposer, self.store, self.settings)
         self.led.open_all()
         self._opened.push_async_callback(self.led.stop)
@@ -293,7 +295,7 @@ class Node:
         self.is_serving = True
 
     async def stop(self) -> None:
-        """Take no more, answer what is in work, sync, and let go of everything, within `MAX_STOP_S`.
+        """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
 
         If the disk doesn't answer in time, this returns with ``is_stuck`` set, and the data folder stays locked until
         the disk does; to wait longer, call it again. Nothing acknowledged is lost: the next start checks the logs.
@@ -312,9 +314,9 @@ class Node:
         return None
 
     async def kill(self) -> None:
-        """End as a killed process does: answer nobody, and tell no other node.
+        """Stop like a killed process: send no responses, and notify no other node.
 
-        Its files are as after a clean stop, unless the ``files`` that it was given refuse to be written by now.
+        The files end up as after a clean stop, unless the injected ``files`` now refuse writes.
         """
         self.life.is_killed = True
         for listener in self._listeners:
@@ -355,7 +357,7 @@ class Node:
 
     @property
     def internal_address(self) -> tuple[str, int] | None:
-        """Where it listens to other nodes; None until it does."""
+        """The address for other nodes. None until it is listening."""
         return self.cluster.internal_address
 
     @property
@@ -365,16 +367,16 @@ class Node:
 
     @property
     def failure(self) -> BaseException | None:
-        """Why it can't go on: it can't follow the metadata log any more, or was removed from the cluster."""
+        """The fatal error, if any: the node can't apply the metadata log, or was removed from the cluster."""
         return self.life.failure
 
     @property
     def has_failed(self) -> asyncio.Event:
-        """Set with the failure: whoever runs the node stops it."""
+        """Set on a fatal error. The node's owner must then stop it."""
         return self.life.has_failed
 
     def _withdraw(self) -> None:
-        """Serve no clients any more: the cluster has removed this node. It goes on voting until it is expelled."""
+        """Stop serving clients, because the cluster has removed this node. It keeps voting until it is expelled."""
         if not self.is_serving:
             return
         logger.error("%s", RemovedFromCluster(self.node_id))
@@ -386,14 +388,14 @@ class Node:
         await asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._listeners))
 
     def _expelled(self) -> None:
-        """The node is no member of the cluster any more: whoever runs it stops it."""
+        """Signal that the node is no longer a member, so that its owner stops it."""
         error = RemovedFromCluster(self.node_id)
         if self.is_serving:
             logger.error("%s", error)
         self._failed(error)
 
     def take_changed_settings(self) -> None:
-        """Go by the settings that the image has for all nodes and for this one."""
+        """Apply the cluster-wide and per-node settings from the image."""
         configs = self.image.node_configs
         self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
         for listener in self._listeners:
@@ -405,11 +407,11 @@ class Node:
 
     @property
     def coordinator(self) -> GroupCoordinator:
-        """What looks after consumer groups: started with the node if there have been any, else when first asked for."""
+        """The group coordinator. It starts with the node if there have been groups, and otherwise on first use."""
         return self.services.groups()
 
     def unready_reasons(self) -> list[str]:
-        """Why clients can't be served, a line each; none: they can."""
+        """The reasons why clients can't be served, one line each. Empty if the node is ready."""
         if not self.is_serving:
             if self.failure is not None:
                 is_removed = isinstance(self.failure, RemovedFromCluster)
@@ -423,7 +425,7 @@ class Node:
         return problems
 
     def warnings(self) -> list[str]:
-        """What a person should look at though clients are served, a line each."""
+        """Problems that need attention but don't stop clients, one line each."""
         try:
             names = self.store.names_set_aside()
         except OSError as error:
@@ -432,7 +434,7 @@ class Node:
 
     @property
     def metadata_term(self) -> int:
-        """The term in which the metadata log takes commands now."""
+        """The current term of the metadata log."""
         return self.log.term
 
     @property
@@ -480,7 +482,7 @@ class Node:
             await self._emptying.stop()
 
     async def _end_draining(self) -> None:
-        """The node was drained before it stopped; now it takes part again."""
+        """Clear a drain from before the restart."""
         if DRAINING in self.image.node_configs.get(str(self.node_id), {}):
             change = NamedValue(name=DRAINING, value=None)
             command = SetConfigs(resource_type=ResourceType.BROKER, name=str(self.node_id), configs=[change])
@@ -506,7 +508,7 @@ class Node:
         return coordinator
 
     def _refuse_to_forget(self) -> None:
-        """A folder that the image doesn't know is removed: so an image that knows nothing must not be a mistake."""
+        """Refuse to start with topics but no metadata, because folders that the image doesn't know are removed."""
         if self.log.is_new and self.store.has_folders:
             raise MetadataMissing(
                 f"{self._folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
@@ -541,13 +543,13 @@ class Node:
         self.take_changed_settings()
 
     def _follow_settings(self, index: int, command: Any, result: Any) -> None:
-        """Take over settings that were changed for this node or for all."""
+        """Apply settings that were changed for this node or for all."""
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
         if is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
             self.take_changed_settings()
 
     def _load_image(self, snapshot: bytes) -> Steps[None]:
-        """Take the image from a snapshot: at the start, or while running when it has fallen far behind the others."""
+        """Load the image from a snapshot, at startup or when this node has fallen far behind."""
         yield from self.image.load_in_steps(snapshot)
         if self._has_opened:
             self.take_changed_settings()
@@ -612,7 +614,7 @@ class Node:
         await self.turns.run(self._census.take())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
-        """Loaded when somebody looks for the first time."""
+        """Load the overview on first use."""
         if self._overview is None:
             from walrusmq.broker.server.http_pages import import_in_thread
 

@@ -80,7 +80,7 @@ def new_metrics() -> Metrics:
 def provide_node_metrics(
     metrics: Metrics, image: ClusterImage, store: SegmentStore, listener: Listener, lag: LoopLag
 ) -> None:
-    """Have scrapes show the numbers that a node's parts hold."""
+    """Register the metrics of a node's components."""
     metrics.provide(BUFFERED_BYTES, lambda: listener.memory.used_bytes + store.appends.waiting_bytes)
     metrics.provide(CONNECTIONS, lambda: len(listener.connections))
     metrics.provide(TOPICS, lambda: len(image.topics))
@@ -99,7 +99,7 @@ def provide_node_metrics(
 def provide_cluster_metrics(
     metrics: Metrics, node: Services, coordinator: Callable[[], GroupCoordinator | None]
 ) -> None:
-    """Have scrapes show this node's part in the cluster. ``coordinator`` gives None while there are no groups."""
+    """Register the cluster metrics. ``coordinator`` returns None while there are no groups."""
 
     metrics.provide(PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
     metrics.provide(NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
@@ -126,7 +126,7 @@ def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | No
 
 
 def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> None:
-    """Have scrapes show these counters, which all of a node's transports share."""
+    """Register the counters that all of a node's transports share."""
     metrics.provide(INTERNAL_BYTES_RECEIVED, lambda: counters.bytes_received)
     metrics.provide(INTERNAL_BYTES_SENT, lambda: counters.bytes_sent)
     metrics.provide(

@@ -1,7 +1,7 @@
 """The numbers behind the metrics of one node.
 
 The hot path counts in plain integers, because an ``inc()`` of prometheus_client costs several times as much. For other
-values, a callable is asked at each scrape. prometheus_client is imported at the first scrape, and not here.
+values, a callable runs at each scrape. prometheus_client is imported at the first scrape, and not here.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class Metrics:
         self.requests: dict[int, int] = dict.fromkeys(api_names, 0)
         """Requests by API key; every known key is there from the start."""
         self.unanswered_at_once: dict[int, int] = dict.fromkeys(api_names, 0)
-        """Those that weren't answered in the turn of the event loop in which they came. Only these are timed."""
+        """Requests that weren't answered in the loop iteration in which they arrived. Only these are timed."""
         self.durations: dict[int, list[int]] = {key: [0] * (len(DURATION_BOUNDS_S) + 1) for key in api_names}
         self.duration_sums: dict[int, float] = dict.fromkeys(api_names, 0.0)
         """Use ``count_duration`` for these two."""
@@ -155,7 +155,7 @@ class Metrics:
         }
 
     def count_duration(self, api_key: int, seconds: float) -> None:
-        """Count an answer that took so long. The request is in ``unanswered_at_once`` already."""
+        """Record a response time. The request is already counted in ``unanswered_at_once``."""
         self.durations[api_key][bisect_left(DURATION_BOUNDS_S, seconds)] += 1
         self.duration_sums[api_key] += seconds
 
@@ -216,7 +216,7 @@ class Metrics:
         return {(self._api_names[key],): count for key, count in self.requests.items()}
 
     def _durations_by_api(self) -> Reading:
-        """What was answered at once counts as 0 s."""
+        """Requests that were answered immediately count as 0 s."""
         return {
             (self._api_names[key],): Distribution(
                 REQUEST_DURATION,

@@ -1,4 +1,4 @@
-"""Prometheus' text from a node's metrics.
+"""Renders a node's metrics in Prometheus' text format.
 
 Importing this module imports prometheus_client, which takes longer than the rest of a start: wait for the first scrape.
 """

@@ -69,7 +69,7 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
 
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
-    """Show what the broker had when a test failed."""
+    """Show the broker's topics and groups when a test fails."""
     report = (yield).get_result()
     broker = getattr(item, "funcargs", {}).get("walrus")
     if broker is not None and report.when == "call" and report.failed:

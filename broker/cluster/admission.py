@@ -1,4 +1,4 @@
-"""What the controller does about members: it takes nodes in, and decides who votes."""
+"""The controller's side of membership: it admits nodes, and chooses the voters."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest,
 logger = logging.getLogger("walrusmq.cluster")
 
 PROMOTE_WITHIN_ENTRIES = 100
-"""A learner that is so near to the log's end has caught up: a voter that lags would hold up the others."""
+"""A learner this close to the end of the log has caught up. A lagging voter would slow down the others."""
 VOTER_LOST_S = 600.0
-"""A voter that is silent for so long gives way to another: a restart, or the repair of a network, takes less."""
+"""A voter is replaced after being silent this long. A restart or a network repair takes less."""
 LOOK_AT_VOTERS_S = 0.05
 CHANGE_AGAIN_S = 0.1
 CHANGE_TRIES = 20
-"""A change of the members waits for the one before it."""
+"""A membership change waits for the previous one."""
 MAX_HANDED_OUT = 1024
-"""Ids that are remembered for nodes that may ask again."""
+"""How many assigned ids are remembered, in case a node retries."""
 MAX_NODE_ID = 2**31 - 1
 
 
 class Admission:
-    """On every node, and at work while that is the controller."""
+    """Exists on every node, but is active only on the controller."""
 
     def __init__(self, me: Identity, image: ClusterImage, proposer: Proposer) -> None:
         self._me = me
@@ -47,11 +47,11 @@ class Admission:
         self._next_look_s = 0.0
 
     async def stop(self) -> None:
-        """Leave nothing running."""
+        """Cancel all tasks."""
         await self._tasks.end()
 
     async def take_in(self, request: JoinClusterRequest) -> JoinClusterResponse:
-        """Make a node a learner, or let a member that comes back say where it is now."""
+        """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
         if not log.core.may_serve:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
@@ -81,7 +81,7 @@ class Admission:
         return self._answer_join(ErrorCode.NONE, None, node_id)
 
     def _problem_with(self, request: JoinClusterRequest) -> tuple[ErrorCode, str] | None:
-        """Why a node can't be taken in."""
+        """Why a node can't be admitted."""
         here = Address(request.host, request.port)
         if not here.is_possible or (is_wildcard(here) and request.cluster_id is None):
             return ErrorCode.INVALID_REQUEST, f"other nodes can't reach this node at {here}"
@@ -98,7 +98,7 @@ class Admission:
                 f"supports levels up to {request.feature_level}: start the node with a newer version",
             )
         if request.cluster_id is not None and not self._proposer.log.core.is_member(request.node_id):
-            # who has registered was a member; if it is none now it was removed, or given up when a majority was lost
+            # A node that registered was once a member. If it isn't now, it was removed, or dropped in a recovery.
             if request.node_id in self._image.removed_nodes or request.node_id in self._image.nodes:
                 return ErrorCode.BROKER_ID_NOT_REGISTERED, str(RemovedFromCluster(request.node_id))
             # a controller that is being replaced may not have heard of it yet
@@ -122,7 +122,7 @@ class Admission:
         member = self._proposer.log.core.configuration.member(request.node_id)
         if member is None:
             return request.node_id in self._image.nodes
-        # the same node may ask again: its first answer was lost, or it was stopped before it could keep it
+        # the same node may retry: the first response was lost, or it stopped before storing it
         is_same = (member.host, member.port) == (request.host, request.port) and not member.is_voter
         return not is_same or request.node_id in self._image.nodes
 
@@ -130,7 +130,7 @@ class Admission:
         return node_id in self._image.nodes or node_id in self._image.removed_nodes
 
     def _id_for(self, request: JoinClusterRequest) -> int:
-        """The next free id; the same for a request that is repeated."""
+        """The next free id. A retried request gets the same one."""
         known = self._handed_out.get(request.start_id)
         if known is None or known in self._image.removed_nodes:
             members = self._proposer.log.core.configuration.members
@@ -151,7 +151,7 @@ class Admission:
         return known
 
     async def _change(self, change: Change) -> None:
-        """Raises as `MetadataLog.change_members`, once it has been tried for a while."""
+        """Change the membership, with retries. Raises the errors of `MetadataLog.change_members`."""
         for _ in range(CHANGE_TRIES):
             try:
                 await self._proposer.log.change_members(change)
@@ -175,7 +175,7 @@ class Admission:
         )
 
     def on_turn(self, now_s: float) -> None:
-        """Begin the next change of who votes, if there is one to be made."""
+        """Start the next voter change, if one is needed."""
         core = self._proposer.log.core
         if self._is_changing or now_s < self._next_look_s or core.configuration_index > core.commit:
             return

@@ -1,4 +1,4 @@
-"""The requests of other nodes that this one answers: a table to which each room adds what it knows."""
+"""The table of handlers for requests from other nodes. Each package adds its own."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY
 from walrusmq.protocol.schema import schema_of
 
 Answer = Callable[[Any, Peer], Awaitable[Any]]
-"""Gives the response to a request of that peer, or raises the KafkaError by which it is refused."""
+"""Returns the response to a peer's request, or raises a KafkaError to refuse it."""
 
 
 class Answers:
-    """By the type of the request."""
+    """Handlers by request type."""
 
     def __init__(self) -> None:
         self._answers: dict[type, Answer] = {}
 
     def add(self, answers: Mapping[type, Answer]) -> None:
-        """Answer these requests, too."""
+        """Register more handlers."""
         assert not self._answers.keys() & answers.keys(), "a request type has only one handler"
         self._answers.update(answers)
 
     async def answer(self, request: Any, peer: Peer) -> Any:
-        """The response, which has the refusal if there is one."""
+        """Call the handler. A refusal becomes an error response."""
         try:
             answer = self._answers.get(type(request))
             if answer is None:

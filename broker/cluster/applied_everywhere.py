@@ -1,7 +1,7 @@
-"""How far the nodes have applied the metadata log: what a client was told of holds on whichever node it asks next.
+"""Waits for other nodes to apply the metadata log, so that a client sees its change on every node.
 
-A command is decided once a majority has it; the other nodes hear of that some milliseconds later. Who answers a client
-waits for them, so that a topic can be used through any node as soon as its creation is answered.
+A command is committed once a majority has it; the other nodes find out a few milliseconds later. The node that responds
+to the client waits for them, so that a topic can be used through any node as soon as its creation is confirmed.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 
 PATIENCE_MS = 500
-"""A client waits so long for a node that lags: it is slow, or dead and not given up yet."""
+"""How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""
 MAX_WAITING = 1024
-"""Requests of other nodes that wait at once; each node has one under way."""
+"""The limit on waiting requests from other nodes. Each node has one in flight."""
 
 Ask = Callable[[int, AwaitAppliedRequest], Awaitable[AwaitAppliedResponse]]
 
@@ -32,7 +32,7 @@ class AppliedHere:
         self._numbers = count()
 
     def on_turn(self, applied_index: int) -> None:
-        """The metadata log has moved on."""
+        """Called when the metadata log advances."""
         self._applied_index = applied_index
         while self._waiting and self._waiting[0][0] <= applied_index:
             _, _, reached = heapq.heappop(self._waiting)
@@ -40,12 +40,12 @@ class AppliedHere:
                 reached.set_result(None)
 
     async def answer(self, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
-        """Wait for the entry, up to the time that the request gives, and say how far this node is."""
+        """Wait for the entry or the request's timeout, then report this node's applied index."""
         await self.reached(request.index, min(max(request.timeout_ms, 0), PATIENCE_MS))
         return AwaitAppliedResponse(applied_index=self._applied_index)
 
     async def reached(self, index: int, timeout_ms: int = PATIENCE_MS) -> None:
-        """Return once this node has applied that entry, or the time is over."""
+        """Return once this node has applied that entry, or after the timeout."""
         if index > self._applied_index and len(self._waiting) < MAX_WAITING:
             reached: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             heapq.heappush(self._waiting, (index, next(self._numbers), reached))
@@ -53,21 +53,21 @@ class AppliedHere:
 
 
 class AppliedElsewhere:
-    """Asks other nodes how far they are: each of them one question at a time, for all who wait."""
+    """Tracks the applied index of other nodes. All waiters share one request per node."""
 
     def __init__(self, ask: Ask, tasks: Tasks) -> None:
-        """``ask`` sends a node a question, and raises TransportError where it can't be reached."""
+        """``ask`` sends a node a request, and raises TransportError if it can't be reached."""
         self._ask = ask
         self._tasks = tasks
         self._known: dict[int, int] = {}
         self._wanted: dict[int, list[tuple[int, asyncio.Future[None]]]] = {}
 
     def forget(self, node_id: int) -> None:
-        """The node may have been started anew, and be behind where it was."""
+        """Forget a node's progress: it may have restarted and fallen behind."""
         self._known.pop(node_id, None)
 
     async def reached(self, index: int, nodes: list[int]) -> None:
-        """Return once each of the nodes has applied that entry, can't be reached, or has used up the patience."""
+        """Return once each of the nodes has applied that entry, can't be reached, or has timed out."""
         waits = [self._wait(node_id, index) for node_id in nodes if self._known.get(node_id, -1) < index]
         if waits:
             await asyncio.wait(waits, timeout=PATIENCE_MS / 1000)
@@ -83,7 +83,7 @@ class AppliedElsewhere:
         return wait
 
     async def _ask_on(self, node_id: int) -> None:
-        """Ask until nobody waits, or the node doesn't get further."""
+        """Poll until nobody is waiting, or the node stops making progress."""
         wanted = self._wanted[node_id]
         try:
             while wanted:

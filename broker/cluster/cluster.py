@@ -1,4 +1,4 @@
-"""This node among others, as the rest of the node sees it."""
+"""The cluster, as the rest of the node sees it."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ BACKLOG = 16
 
 
 class Cluster:
-    """Answers for a node that is alone, too: nobody needs to ask which of the two it is.
+    """Works the same on a single node, so callers needn't check whether there are others.
 
-    A node that is alone listens to others, and loads what deals with them when the first one connects: that would take
-    a third of its start.
+    A single node listens for peers, but imports the code for them only when the first one connects. That import would
+    take a third of its startup time.
     """
 
     def __init__(
@@ -46,12 +46,12 @@ class Cluster:
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes that this node holds.
 
-        ``withdraw`` is called when the cluster has removed this node: it must serve no clients any more. ``expelled``
-        follows when its vote isn't needed either, so that it can end. ``live_until`` is told how long this node may
+        ``withdraw`` is called when the cluster has removed this node: it must stop serving clients. ``expelled``
+        follows when its vote isn't needed either, so that it can exit. ``live_until`` is told how long this node may
         believe that it is live, by ``clock.monotonic``; ``inf`` while it is alone.
         """
         self.internal_address: HostPort | None = None
-        """Where this node listens to others."""
+        """The address for other nodes."""
         self.registration = Registration(me, settings, clock, image, proposer, life, self._reached_at)
         self._me = me
         self._settings = settings
@@ -71,12 +71,12 @@ class Cluster:
         self._has_log = False
 
     def answer(self, load: Callable[[], Mapping[type, Answer]]) -> None:
-        """Have requests of other nodes answered: ``load`` gives the answers when the first of those nodes is met."""
+        """Register handlers for peer requests. ``load`` returns them when the first peer appears."""
         assert self._others is None, "handlers are registered before the first request"
         self._answers.append(load)
 
     async def listen(self) -> None:
-        """Listen to other nodes, before the metadata log is there. Raises OSError, SecretNeeded."""
+        """Listen for other nodes, before the metadata log is open. Raises OSError, SecretNeeded."""
         if self._me.has_joined:
             await self._meet()
         else:
@@ -85,9 +85,9 @@ class Cluster:
             self.internal_address = host, port
 
     async def join(self) -> Identity:
-        """Become a member of the cluster that the setting names, with an empty data folder.
+        """Join the cluster in the ``join`` setting. The data folder is empty.
 
-        Waits until there is one. Raises JoinRefused, OSError, SecretNeeded.
+        Waits until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
         """
         assert self._settings.join is not None, "a folder without an identity must join a cluster"
         others = await self._meet()
@@ -95,7 +95,7 @@ class Cluster:
         return Identity(joined.node_id, joined.cluster_id, has_joined=True)
 
     async def find_members(self) -> None:
-        """Once the metadata log is there: find the way to the members that it names, or ask where it names none yet.
+        """Connect to the members in the open metadata log, or ask for them if it lists none yet.
 
         Raises OwnCluster, MembersUnknown, JoinRefused.
         """
@@ -122,7 +122,7 @@ class Cluster:
         others.start()
 
     async def register(self, listen_address: HostPort) -> None:
-        """Have the cluster know this start of the node, which serves clients there; waits for a controller.
+        """Register this incarnation and its client address. Waits for a controller.
 
         Raises RemovedFromCluster.
         """
@@ -132,7 +132,7 @@ class Cluster:
             await self._others.votes_are_given()
 
     async def leave(self, timeout_s: float) -> None:
-        """Tell the others that this node stops, if that can be done within ``timeout_s``."""
+        """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""
         await self.registration.end(timeout_s)
 
     async def stop(self) -> None:
@@ -173,7 +173,7 @@ class Cluster:
             self._door = None
 
     def _knocked(self) -> None:
-        """Somebody connects: he waits in the socket's queue until there is something to serve him."""
+        """Handle the first peer. Its connection waits in the listen backlog until the transport is loaded."""
         assert self._door is not None, "it listens first"
         asyncio.get_running_loop().remove_reader(self._door.fileno())
         self._begin_to_meet().add_done_callback(_log_failure)
@@ -184,7 +184,7 @@ class Cluster:
         return self._meeting
 
     async def _meet(self) -> Others:
-        """What deals with other nodes, loaded if it isn't yet. Raises OSError, SecretNeeded."""
+        """Load the multi-node components on first use. Raises OSError, SecretNeeded."""
         return await asyncio.shield(self._begin_to_meet())
 
     async def _load_others(self) -> Others:
@@ -207,11 +207,11 @@ class Cluster:
         return others
 
     def _reached_at(self, listen: HostPort) -> HostPort:
-        """Where other machines reach this one if it listens there."""
+        """Translate a listen address into one that other machines can reach."""
         return listen if self._others is None else self._others.peers.reached_at(listen)
 
     async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Have another node answer a request. Raises NotSent, OutcomeUnknown."""
+        """Send a request to another node. Raises NotSent, OutcomeUnknown."""
         if self._others is None:
             from walrusmq.consensus.transport.errors import PeerUnreachable
 
@@ -219,9 +219,9 @@ class Cluster:
         return await self._others.ask(node_id, request, timeout_ms)
 
     async def others_have_applied(self) -> None:
-        """Wait for the other live nodes, so that what a client is told now holds on whichever it asks next.
+        """Wait for the other live nodes to catch up, so that a client sees its change on any of them.
 
-        Bounded by a fraction of a second: a node that lags by more isn't waited for.
+        This waits for a fraction of a second at most.
         """
         if self._others is not None:
             await self._others.have_applied()
@@ -232,34 +232,34 @@ class Cluster:
             await self._others.applied_here.reached(index)
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
-        """All nodes, live or not, with what they tell of themselves, and where ``address_of`` says they are."""
+        """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
         return await (await self._meet()).facts.describe_nodes(address_of)
 
     async def describe_members(self) -> DescribeMembersResponse:
-        """How far each member has the metadata log: by the controller, or as this node sees it if that can't be had."""
+        """Each member's position in the metadata log, from the controller or, failing that, from this node."""
         return await (await self._meet()).facts.describe_members()
 
     async def remove_node(self, node_id: int) -> Outcome:
-        """Have a node removed for good, and wait until it is gone."""
+        """Remove a node permanently, and wait until it is gone."""
         return await (await self._meet()).removal.remove_node(node_id)
 
     def on_turn(self, now_s: float) -> None:
-        """The log has moved on."""
+        """Called when the metadata log advances."""
         if self._others is not None:
             self._others.on_turn(now_s)
 
     def image_replaced(self) -> None:
-        """The image is a later one as a whole."""
+        """Called when a snapshot replaces the image."""
         if self._others is not None:
             self._others.image_replaced()
 
     def send(self, node_id: int, message: Message) -> None:
-        """Have a message of Raft's go out; it may be lost."""
+        """Send a Raft message. It may be lost."""
         if self._others is not None:
             self._others.peers.send(node_id, message)
 
     async def forward(self, node_id: int, command: bytes, timeout_s: float) -> tuple[int, int]:
-        """Have the leader take a command; gives where it stands in the log.
+        """Forward a command to the leader, and return its position in the log.
 
         Raises NotLeader, ProposalUncertain, ProposalRefused.
         """

@@ -1,4 +1,4 @@
-"""What the controller does about sessions: it answers heartbeats, and declares nodes dead that it doesn't hear."""
+"""The controller's side of sessions: it answers heartbeats, and declares silent nodes dead."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ HEARTBEAT_REFUSALS = {
 
 
 class Controller:
-    """On every node; it decides only while the node leads and has applied what earlier leaders have committed."""
+    """Exists on every node, but acts only on the leader, once it has applied all entries from earlier terms."""
 
     def __init__(self, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer) -> None:
         self._me = me
@@ -46,21 +46,21 @@ class Controller:
         self.image_replaced()
 
     async def stop(self) -> None:
-        """Leave nothing running."""
+        """Cancel all tasks."""
         self._image.unsubscribe(self._follow)
         await self._tasks.end()
 
     def image_replaced(self) -> None:
-        """The image is a later one as a whole."""
+        """Called when a snapshot replaces the image."""
         live = [(node.id, node.incarnation) for node in self._image.live_nodes]
         self._watch.restore(live, self._clock.monotonic())
 
     def on_turn(self, now_s: float) -> bool:
-        """Answer heartbeats, and declare nodes dead; says whether this node is the controller of a cluster now."""
+        """Answer heartbeats, and declare nodes dead. Returns whether this node is the controller of a cluster now."""
         log = self._proposer.log
         core = log.core
         leadership = core.leadership
-        # applied, not only committed: an end of a session may stand in what earlier controllers have left
+        # applied, not just committed: an earlier controller's entries may end a session
         is_ready = leadership is not None and core.may_serve and log.applied_index >= leadership.first_index
         if is_ready != self._watch.is_controlling:
             if is_ready:
@@ -83,7 +83,7 @@ class Controller:
         return True
 
     def heard_ms_ago(self) -> dict[int, int]:
-        """How long ago this controller last heard of each node; empty if it is none."""
+        """The time since each node's last heartbeat. Empty unless this node is the controller."""
         now_s = self._clock.monotonic()
         return {node_id: round((now_s - heard_s) * 1000) for node_id, heard_s in self._watch.heard_s().items()}
 
@@ -108,7 +108,7 @@ class Controller:
         try:
             await self._proposer.propose(EndSession(node_id=dead.node_id, incarnation=dead.incarnation))
         except StaleIncarnation:
-            return  # it has registered anew, or left: the watch has heard of that
+            return  # it has registered again or left, and the watch already knows
         except KafkaError as error:
             logger.warning("couldn't record that node %d is dead: %s", dead.node_id, error)
             if error.code == ErrorCode.NOT_CONTROLLER:

@@ -1,4 +1,4 @@
-"""Why a node doesn't become part of a cluster, or doesn't leave it."""
+"""Errors from joining or leaving a cluster."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError
 
 
 class JoinRefused(Exception):
-    """The cluster doesn't take this node in, and won't later: the message says why, and what to do."""
+    """The cluster has permanently refused this node. The message says why, and what to do."""
 
 
 class RemovedFromCluster(Exception):
-    """This node was removed, and can't start or go on."""
+    """This node was removed, and can't start or keep running."""
 
     def __init__(self, node_id: int) -> None:
         super().__init__(
@@ -20,18 +20,18 @@ class RemovedFromCluster(Exception):
 
 
 class LastVoter(KafkaError):
-    """The node is the only one that votes."""
+    """The node is the only voter."""
 
     code = ErrorCode.POLICY_VIOLATION
 
 
 class HandingOn(KafkaError):
-    """The node is handing on what it leads and holds, and leaves once nothing is left and somebody asks again."""
+    """The node is handing over its data. Once that is done, the next removal request succeeds."""
 
     code = ErrorCode.REASSIGNMENT_IN_PROGRESS
 
 
 class NoMajorityLeft(KafkaError):
-    """Without the node the others couldn't decide anything."""
+    """Removing the node would leave the cluster without a majority."""
 
     code = ErrorCode.POLICY_VIOLATION

@@ -1,4 +1,4 @@
-"""The heartbeats by which this node stays live: one each 100 ms, to whoever is the controller."""
+"""Keeps this node's session alive, by sending the controller a heartbeat every 100 ms."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Ask = Callable[[int, Any, float], Coroutine[Any, Any, Any]]
 
 
 class Heartbeats:
-    """From ``start`` until ``stop``. Each is sent when it is due, whatever became of those before."""
+    """Sends heartbeats on schedule, without waiting for earlier responses."""
 
     def __init__(
         self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, registration: Registration, ask: Ask,
@@ -49,7 +49,7 @@ class Heartbeats:
         self._outstanding: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
-        """Send them from now on, if that isn't done already."""
+        """Start sending, unless already started."""
         if self._sending is None:
             session = self._registration.session
             if session.incarnation >= 0:  # the node was alone until now, and so its own controller
@@ -57,7 +57,7 @@ class Heartbeats:
             self._sending = asyncio.get_running_loop().create_task(self._send(), name="heartbeats")
 
     async def stop(self) -> None:
-        """Send no more."""
+        """Stop sending."""
         await end_task(self._sending)
         for task in list(self._outstanding):
             await end_task(task)

@@ -1,8 +1,8 @@
-"""The way back for a cluster whose majority is lost for good: a node that is left goes on without the lost ones.
+"""Recovery after a cluster has permanently lost its majority: a surviving node continues without the lost ones.
 
-This works on the data folder of a node that doesn't run. It writes into the metadata log what nobody can decide any
-more: this node alone votes, the lost ones are gone, the others that are left learn. Segments that lost nodes alone had
-leave their partitions, and this node leads those that have lost their leader: so every topic and group works again.
+This works on the data folder of a stopped node. It writes entries straight into the metadata log: this node becomes the
+only voter, the lost nodes are removed, and other survivors become learners. Segments that only lost nodes held are
+dropped, and this node takes over the leaderless partitions. Every topic and group then works again.
 """
 
 from __future__ import annotations
@@ -43,27 +43,27 @@ UNUSABLE = (
     EntriesUncertain,
     OSError,
 )
-"""Why a folder can't be used here; the messages say why and what to do."""
+"""The errors for an unusable folder. Their messages say why, and what to do."""
 
 
 class NotRecoverable(DataFolderError):
-    """The node can't go on without those nodes, or needn't; nothing was changed."""
+    """Recovery is impossible or unnecessary. Nothing was changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """What the cluster is without some nodes, as this node knows it."""
+    """The effect of dropping some nodes, as far as this node knows."""
 
     voters: frozenset[int]
     lost: frozenset[int]
     kept: frozenset[int]
-    """The other members that are left."""
+    """The other surviving members."""
     stranded: Counter[str]
-    """By topic, how many partitions lose records, since lost nodes alone had them."""
+    """Per topic, the number of partitions with records that only lost nodes held."""
 
 
 class StoppedMember:
-    """A member's data folder, held while this is there: `close` lets go of it."""
+    """A stopped member's data folder, locked until `close`."""
 
     def __init__(self, data_dir: str, files: Files | None = None) -> None:
         """Raises the errors in `UNUSABLE`."""
@@ -85,7 +85,7 @@ class StoppedMember:
             raise
 
     def close(self) -> None:
-        """Let go of the folder."""
+        """Unlock the folder."""
         self._storage.close()
         self._folder.close()
 
@@ -103,14 +103,14 @@ class StoppedMember:
             if entry.kind == KIND_CONFIGURATION:
                 configuration = entry.payload
             elif entry.kind == KIND_COMMAND:
-                with contextlib.suppress(KafkaError):  # refused then as now
+                with contextlib.suppress(KafkaError):  # it was also refused when first applied
                     self._image.apply_entry(entry.index, entry.term, entry.payload)
         self.members = decode_configuration(configuration) if configuration else Configuration()
         if self.node_id in self._image.removed_nodes:
             raise RemovedFromCluster(self.node_id)
 
     def without(self, lost: Collection[int]) -> Loss:
-        """What it would mean to go on without these nodes. Raises NotRecoverable if that can't be, or needn't."""
+        """Work out the effect of dropping these nodes. Raises NotRecoverable if that is impossible or unnecessary."""
         voters = self.members.voters
         everybody = {member.node_id for member in self.members.members}
         if self.node_id not in self._image.nodes or (self._has_joined and self.node_id not in everybody):
@@ -133,7 +133,7 @@ class StoppedMember:
         return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)
 
     def recover(self, loss: Loss) -> None:
-        """Go on without the lost nodes from the next start on. Raises the errors in `UNUSABLE`."""
+        """Drop the lost nodes, effective at the next start. Raises the errors in `UNUSABLE`."""
         term = max(self._hard_state.term, self.last_term) + 1
         members = [
             replace(member, is_voter=member.node_id == self.node_id)
@@ -149,14 +149,14 @@ class StoppedMember:
         self._storage.persist(HardState(term, self.node_id), None, entries, self.last_term)
 
     def _farewells(self, lost: Collection[int]) -> Iterator[Command]:
-        """The commands by which the lost nodes leave; each is applied before the next is asked for."""
+        """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
         for topic, index, partition in list(self._image.partitions()):
             if not _is_hurt(partition, lost):
                 continue
             if _are_all(partition.open.members, lost):
                 yield self._begin_anew(topic.id, index, partition)
             for segment in [each for each in partition.sealed if _are_all(each.members, lost)]:
-                # as if compaction had left nothing of it: consumers read on behind it
+                # as if compaction had emptied it: consumers skip it
                 yield CompactSegment(
                     topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1
                 )
@@ -168,7 +168,7 @@ class StoppedMember:
             yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _begin_anew(self, topic_id: bytes, index: int, partition: PartitionImage) -> RolloverSegment:
-        """Seal what is lost as if it had been empty, and go on here; the new epoch tells clients of the gap."""
+        """Seal the lost segment as empty, and open the next one here. The new epoch signals the gap to clients."""
         lost = partition.open
         return RolloverSegment(
             topic_id=topic_id,
@@ -186,7 +186,7 @@ class StoppedMember:
 
 
 def _is_hurt(partition: PartitionImage, lost: Collection[int]) -> bool:
-    """Whether lost nodes alone have some of its segments."""
+    """Whether any of its segments exist only on lost nodes."""
     holders = [partition.open.members, *(segment.members for segment in partition.sealed)]
     return any(_are_all(members, lost) for members in holders)
 

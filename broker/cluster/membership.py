@@ -1,13 +1,13 @@
-"""How a node becomes a member of a cluster, and what a member asks the others about itself from then on.
+"""How a node joins a cluster, and later checks that it is still a member.
 
-To join, it asks any member, and goes on asking until the controller has taken it in.
+To join, it contacts any member, and retries until the controller admits it.
 
 Later it may see in the log that it was removed. But a node that was down, or cut off, doesn't get the log any more. So
-a node that hears of no controller for a while asks the others whether it is still a member. Only a controller can say
+a node that can't find a controller for a while asks the others whether it is still a member. Only a controller can say
 no; until then the node's vote may be needed.
 
-The same question says where the node is. So a node also asks it when the log has it at another address; and nodes that
-have all moved find each other by asking where the setting ``join`` says.
+That request also carries the node's address. So a node also sends it when the log has an outdated address for it. If
+all nodes have moved, they find each other through the ``join`` setting.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ logger = logging.getLogger("walrusmq.cluster")
 
 LOOK_EVERY_S = 0.5
 LEADERLESS_LOOKS = 3
-"""So often nobody leads before the others are asked: an election takes less."""
+"""How many checks must find no leader before the others are asked. An election takes less time."""
 MAX_LOOKS_BETWEEN = 10
-"""Where nobody knows a controller, the others are asked less and less often, down to once in so many looks."""
+"""While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
 MAX_ASKED = 64
-"""Addresses in one go: those of the members, those in the setting ``join``, and those that are named there."""
+"""The limit on addresses per attempt: the members, those in ``join``, and those that they refer to."""
 ASK_AGAIN_S = 0.2
 MAX_ASK_AGAIN_S = 2.0
 TELL_AFTER_S = 1.0
-"""A problem that passes by itself sooner isn't told: nodes that start together don't find each other at once."""
+"""Shorter problems aren't logged, because nodes that start together take a moment to find each other."""
 FINAL = (
     ErrorCode.INCONSISTENT_CLUSTER_ID,
     ErrorCode.DUPLICATE_BROKER_REGISTRATION,
@@ -56,16 +56,16 @@ FINAL_HELLOS = (WrongSecret, SecretNeeded, VersionsDoNotMeet)
 
 
 class Joined(NamedTuple):
-    """What a node is in the cluster that took it in."""
+    """The result of joining a cluster."""
 
     node_id: int
     cluster_id: str
     members: dict[int, Address]
-    """Where the others are, until the log tells that too."""
+    """The other members' addresses, used until the log has them."""
 
 
 class Joining:
-    """Asks until a controller says yes, or somebody says no for good."""
+    """Retries until a controller admits this node, or it is permanently refused."""
 
     def __init__(self, transport: Transport, request: JoinClusterRequest, seeds: Sequence[HostPort]) -> None:
         self._transport = transport
@@ -73,7 +73,7 @@ class Joining:
         self._seeds = [Address(*seed) for seed in seeds]
 
     async def join(self) -> Joined:
-        """Be taken in, however long that takes. Raises JoinRefused."""
+        """Join, however long that takes. Raises JoinRefused."""
         told = ""
         wait_s = ASK_AGAIN_S
         loop = asyncio.get_running_loop()
@@ -93,7 +93,7 @@ class Joining:
             wait_s = min(2 * wait_s, MAX_ASK_AGAIN_S)
 
     async def _ask(self, address: Address) -> tuple[Joined | None, str]:
-        """Ask one member, and the controller that it names; gives the outcome, or why there is none yet."""
+        """Ask one member, then the controller that it names. Returns the outcome, or why there is none yet."""
         asked: set[Address] = set()
         while address not in asked:
             asked.add(address)
@@ -115,12 +115,12 @@ class Joining:
 
 
 def members_in(response: JoinClusterResponse) -> dict[int, Address]:
-    """Who the members are by an answer, and where."""
+    """The members and addresses in a response."""
     return {each.node_id: Address(each.host, each.port) for each in response.members}
 
 
 def controller_in(response: JoinClusterResponse) -> Address | None:
-    """Where the controller is that an answer names, if it names one."""
+    """The controller's address in a response, if there is one."""
     for member in response.members:
         if member.node_id == response.controller_id:
             return Address(member.host, member.port)
@@ -128,7 +128,7 @@ def controller_in(response: JoinClusterResponse) -> Address | None:
 
 
 class Membership:
-    """Watches for this node's own removal, and for a place where the log doesn't have it."""
+    """Detects that this node was removed, or that the log has an outdated address for it."""
 
     def __init__(
         self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, transport: Transport, *,
@@ -138,10 +138,10 @@ class Membership:
         withdraw: Callable[[], None],
         expelled: Callable[[], None],
     ) -> None:  # fmt: skip
-        """``request`` is the node's own, by which a member says that it is there; ``take_in`` answers it here.
+        """``request`` is this node's own join request. ``take_in`` handles it locally.
 
-        ``introduce`` is told who the members are, by a controller's word: the log here may be behind that. ``withdraw``
-        is called when the log says that the node was removed, ``expelled`` when a controller does: it may end then.
+        ``introduce`` receives the controller's member list, which may be ahead of the local log. ``withdraw`` is called
+        when the log says that the node was removed, ``expelled`` when a controller does: the node may then exit.
         """
         self._me = me
         self._settings = settings
@@ -156,23 +156,23 @@ class Membership:
 
     @property
     def is_removed(self) -> bool:
-        """Whether the log says so."""
+        """Whether the log says that this node was removed."""
         return self._me.node_id in self._image.removed_nodes
 
     @property
     def is_elsewhere(self) -> bool:
-        """Whether the log has this member at another address than its own, if it knows that."""
+        """Whether the log is known to have a different address for this node."""
         me = self._proposer.log.core.configuration.member(self._me.node_id)
         here = self._transport.identity.reached_at
         return me is not None and here is not None and here != Address(me.host, me.port)
 
     def look(self) -> None:
-        """The image has changed in what it says of nodes."""
+        """Called when the nodes in the image change."""
         if self.is_removed:
             self._withdraw()
 
     async def watch(self) -> None:
-        """Until the node was told by a controller that it is no member."""
+        """Run until a controller says that this node isn't a member."""
         leaderless, wait = 0, 1
         while True:
             await asyncio.sleep(LOOK_EVERY_S)
@@ -189,7 +189,7 @@ class Membership:
                 return
 
     async def _is_no_member(self) -> bool:
-        """Whether some controller says so; one that says no knows now where this node is."""
+        """Ask a controller whether this node was removed. If it wasn't, the controller learns its address."""
         seeds = [Address(seed.host, seed.port) for seed in self._settings.join or ()]
         to_ask: list[Address | None] = [None, *self._transport.addresses, *seeds]
         asked: set[Address | None] = set()
@@ -214,7 +214,7 @@ class Membership:
         return False
 
     async def _ask(self, address: Address | None) -> JoinClusterResponse:
-        """Have the question answered there, or, without an address, by this node: it may be the controller itself."""
+        """Send the request to an address. Without one, handle it locally: this node may be the controller."""
         if address is None:
             return await self._take_in(self._request())
         response: JoinClusterResponse = await self._transport.ask(address, self._request(), CALL_TIMEOUT_MS)

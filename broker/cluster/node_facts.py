@@ -1,4 +1,4 @@
-"""What the nodes of the cluster are doing: each tells of itself, and the controller how far each member is."""
+"""The status of the cluster's nodes. Each node reports its own, and the controller reports their log positions."""
 
 from __future__ import annotations
 
@@ -30,19 +30,19 @@ from walrusmq.protocol.messages.internal.describe_members import (
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse, HeardNode
 
 PATIENCE_MS = 1_000
-"""A node that hasn't answered by then is told of without what only it knows."""
+"""A node that takes longer to respond is listed without its own report."""
 UNKNOWN = -1
 
 
 class State(Enum):
-    """Where a node stands."""
+    """A node's state."""
 
     LIVE = "live"
     DRAINING = "draining"
     """Live, and gets nothing new to lead."""
     DEAD = "dead"
     SILENT = "silent"
-    """Live by what was last decided; but it doesn't answer, and no controller says when it was heard."""
+    """Live according to the metadata, but it doesn't respond, and no controller reports its last heartbeat."""
     JOINING = "joining"
     """A member that hasn't registered yet."""
     LEAVING = "leaving"
@@ -50,14 +50,14 @@ class State(Enum):
 
 
 class Described(NamedTuple):
-    """The nodes by id, and why something isn't known of them."""
+    """The nodes by id, and the reasons for any missing information."""
 
     nodes: list[NodeDetails]
     problems: list[str]
 
 
 class NodeFacts:
-    """Tells of this node, and asks the others. Whoever asks while an answer is on its way shares it."""
+    """Reports this node's status, and collects that of the others. Concurrent callers share one round of requests."""
 
     def __init__(
         self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, *,
@@ -65,9 +65,10 @@ class NodeFacts:
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
     ) -> None:  # fmt: skip
-        """``ask`` has a node answer a request, this one too; ``holdings`` counts the entries and bytes held here.
+        """``ask`` sends a request to any node, even this one. ``holdings`` counts the entries and bytes held here.
 
-        ``heard_ms_ago`` tells when this controller last heard of each node; it is empty where this node is none.
+        ``heard_ms_ago`` returns the time since each node's last heartbeat. It is empty unless this node is the
+        controller.
         """
         self._me = me
         self._clock = clock
@@ -77,11 +78,11 @@ class NodeFacts:
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago
         self.internal_address: HostPort = ("", 0)
-        """Where this node listens to others."""
+        """The address for other nodes."""
         self._shared_work = SharedWork()
 
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
-        """What only this node knows of itself."""
+        """Report this node's own status."""
         return await self._shared_work.outcome(DescribeNodeRequest, self._own_facts)
 
     async def _own_facts(self) -> DescribeNodeResponse:
@@ -95,7 +96,7 @@ class NodeFacts:
         )
 
     async def answer_members(self, request: DescribeMembersRequest, peer: Peer) -> DescribeMembersResponse:
-        """How this node sees the members; of others it knows how far they are only while it is the controller."""
+        """Report this node's view of the members. Only the controller knows the others' log positions."""
         return self.own_view()
 
     def own_view(self) -> DescribeMembersResponse:
@@ -123,7 +124,7 @@ class NodeFacts:
         return state
 
     async def describe_members(self) -> DescribeMembersResponse:
-        """How far each member has the metadata log: by the controller, or as this node sees it if that can't be had."""
+        """Each member's position in the metadata log, from the controller or, failing that, from this node."""
         own = self.own_view()
         if not own.error_code or own.controller_id == NOBODY:
             return own
@@ -139,9 +140,9 @@ class NodeFacts:
         return own if told.error_code else told
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
-        """All nodes of the cluster, live or not, with what they tell of themselves within `PATIENCE_MS`.
+        """All nodes of the cluster, live or not, with the reports that arrive within `PATIENCE_MS`.
 
-        ``address_of`` says where the client who asks reaches a node.
+        ``address_of`` returns a node's address for the requesting client.
         """
         log = self._proposer.log
         ids = sorted(self._image.nodes.keys() | {member.node_id for member in log.core.configuration.members})
@@ -166,7 +167,7 @@ class NodeFacts:
         return Described(details, problems)
 
     async def _facts_of(self, node_id: int) -> DescribeNodeResponse | str:
-        """What a node tells of itself, or why it doesn't."""
+        """A node's own report, or the reason why it is missing."""
         try:
             response: DescribeNodeResponse = await self._ask(node_id, DescribeNodeRequest(), PATIENCE_MS)
         except TransportError as error:
@@ -186,7 +187,7 @@ class NodeFacts:
         if member is not None:
             details.is_voter = member.is_voter
             details.internal_host, details.internal_port = member.host, member.port
-        if log.is_alone:  # its log may hold an address of long ago
+        if log.is_alone:  # its log may hold an outdated address
             details.internal_host, details.internal_port = self.internal_address
         if registered is not None:
             details.version = registered.software_version

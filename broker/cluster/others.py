@@ -1,4 +1,4 @@
-"""What a node does because there are others: all of it is loaded when the first one is met, or asked about."""
+"""The multi-node components. They are loaded when another node first appears or is asked about."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 logger = logging.getLogger("walrusmq.cluster")
 
 VOTES_GIVEN_S = 1.0
-"""A node's start waits so long for a change of the voters, which takes a sync on each of them."""
+"""How long startup waits for a voter change, which needs a sync on each voter."""
 
 
 class Others:
-    """The parts that deal with other nodes, put together."""
+    """Assembles the components that talk to other nodes."""
 
     def __init__(
         self, *, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
@@ -100,7 +100,7 @@ class Others:
         )
 
     async def listen(self, listening: socket.socket | None) -> HostPort:
-        """Let others connect, at a socket that listens already or where the setting says; gives the real address.
+        """Accept peers on the given socket, or on the configured address. Returns the bound address.
 
         Raises OSError, SecretNeeded.
         """
@@ -108,7 +108,7 @@ class Others:
         return self.facts.internal_address
 
     def start(self) -> None:
-        """The metadata log is there: follow it, and find the way to its members."""
+        """Start following the open metadata log, and connect to its members."""
         self._is_started = True
         self.peers.open()
         self._image.subscribe(self._follow)
@@ -128,7 +128,7 @@ class Others:
         await self.peers.stop()
 
     def on_turn(self, now_s: float) -> None:
-        """The metadata log has moved on."""
+        """Called when the metadata log advances."""
         if not self._is_started:
             return
         log = self._proposer.log
@@ -141,7 +141,7 @@ class Others:
         self.applied_here.on_turn(log.applied_index)
 
     def image_replaced(self) -> None:
-        """The image is a later one as a whole."""
+        """Called when a snapshot replaces the image."""
         self.controller.image_replaced()
         self.membership.look()
 
@@ -165,7 +165,7 @@ class Others:
         return change is not None
 
     async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Have a node answer a request, this one too. Raises NotSent, OutcomeUnknown."""
+        """Send a request to any node, even this one. Raises NotSent, OutcomeUnknown."""
         if node_id != self._me.node_id:
             return await self.peers.request(node_id, request, timeout_ms)
         identity = self.peers.transport.identity
@@ -177,7 +177,7 @@ class Others:
             raise AnswerTimedOut(f"this node didn't answer itself in {timeout_ms:.0f} ms") from None
 
     async def have_applied(self) -> None:
-        """Return once the other live nodes are as far as this one; some that lag aren't waited for."""
+        """Wait until the other live nodes have caught up with this one. Nodes that lag too far are skipped."""
         others = [each.id for each in self._image.live_nodes if each.id != self._me.node_id]
         await self._applied_elsewhere.reached(self._proposer.log.applied_index, others)
 
@@ -189,18 +189,18 @@ class Others:
         self._applied_elsewhere.forget(node_id)
 
     async def _take_in(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
-        """A node wants to join, or is a member and says where it is."""
+        """Handle a join request, from a new node or from a member that reports its address."""
         if request.cluster_id is not None and request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't change the address of node {request.node_id}")
         log = self._proposer.log
         if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
-            # the first other node is told where this one is: the log must say it before
+            # the first peer will be given this node's address, so the log must have it by then
             self.peers.look_around([(request.host, request.port)])
             await self.admission.take_in(self.peers.own_request())
         return await self.admission.take_in(request)
 
     async def _take(self, request: ForwardProposeRequest, peer: Peer) -> ForwardProposeResponse:
-        """A node has a command for the metadata log."""
+        """Handle a command that another node has forwarded."""
         check_forwarded(request.command, self._image.feature_level)
         try:
             index, term = await self._proposer.log.take(request.command)

@@ -1,4 +1,4 @@
-"""This node's connections to the others: what it sends them, and who of them is listened to."""
+"""This node's connections to the others, and the checks on who may send it messages."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ logger = logging.getLogger("walrusmq.cluster")
 
 START_ID_BYTES = 16
 MAX_STRANGERS_TOLD = 64
-"""Nodes that aren't members get a line each in the log, up to so many."""
+"""The maximum number of non-members that get a log line."""
 
 
 class Peers:
@@ -49,7 +49,7 @@ class Peers:
         self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, answers: Answers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
     ) -> None:  # fmt: skip
-        """``when_moved``: others may reach this machine at another address; ``when_lost``: a node may have ended."""
+        """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
         self._me = me
         self._settings = settings
         self._image = image
@@ -59,7 +59,7 @@ class Peers:
         self._when_lost = when_lost
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
-        """Where another machine is: it decides under which address others know this one."""
+        """The address of another machine. The route to it determines this node's advertised address."""
         if settings.join:
             self._towards = settings.join[0].host, settings.join[0].port
         self._start_id = os.urandom(START_ID_BYTES)
@@ -76,13 +76,13 @@ class Peers:
         answers.add({RelayRequest: self._relays.answer})
         self._members: Configuration | None = None
         self._introduced: dict[int, Address] = {}
-        """The members by a controller's word, until the log here names the leader among them."""
+        """The controller's member list, used until the local log includes the leader."""
         self._strangers: set[int] = set()
-        """Nodes of which the log has told that they aren't listened to."""
+        """The ignored nodes that have already been logged."""
         self._is_open = False
 
     async def listen(self, listening: socket.socket | None) -> HostPort:
-        """Let others connect, at a socket that listens already or where the setting says; gives the real address.
+        """Accept peers on the given socket, or on the configured address. Returns the bound address.
 
         Raises OSError, SecretNeeded.
         """
@@ -93,7 +93,7 @@ class Peers:
         return self._bound
 
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
-        """Become a member, with an empty data folder; waits until there is a cluster. Raises JoinRefused."""
+        """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused."""
         request = self._join_request(-1 if node_id is None else node_id, None)
         joined = await Joining(self.transport, request, seeds).join()
         self.transport.identity = replace(self.transport.identity, cluster_id=joined.cluster_id, node_id=joined.node_id)
@@ -105,7 +105,7 @@ class Peers:
         self._introduced = (await Joining(self.transport, self.own_request(), seeds).join()).members
 
     def open(self) -> None:
-        """Act on what others send from now on: the metadata log is there."""
+        """Start handling peer messages, now that the metadata log is open."""
         self._is_open = True
 
     async def stop(self) -> None:
@@ -115,16 +115,16 @@ class Peers:
 
     @property
     def has_met(self) -> bool:
-        """Whether this node was told where others are."""
+        """Whether this node has learned the addresses of others."""
         return bool(self._introduced)
 
     def introduce(self, members: dict[int, Address]) -> None:
-        """A controller says who the members are: the log here may be behind that."""
+        """Accept the controller's member list, which may be ahead of the local log."""
         self._introduced = members
         self._members = None  # so that the next turn connects to them
 
     def follow_members(self) -> None:
-        """The metadata log has moved on: keep connections to its members."""
+        """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
             self.transport.registered(self._me.incarnation)
         core = self._proposer.log.core
@@ -138,15 +138,15 @@ class Peers:
             self.look_around([each for node_id, each in known.items() if node_id != self._me.node_id])
 
     def _is_member(self, node_id: int) -> bool:
-        """Whether the node belongs to the cluster, by the log or by a controller's word."""
+        """Whether the node belongs to the cluster, according to the log or a controller."""
         return self._proposer.log.core.is_member(node_id) or node_id in self._introduced
 
     def reached_at(self, listen: HostPort) -> HostPort:
-        """Where other machines reach this node if it listens there: for a wildcard, by its way to the others."""
+        """Translate a listen address into a reachable one. A wildcard becomes the address that routes to the peers."""
         return reachable(listen, self._towards)
 
     def look_around(self, others: Sequence[HostPort]) -> None:
-        """Where this node listens at all addresses of its machine, find the one by which these others reach it."""
+        """If this node listens on all interfaces, find the address that routes to these peers."""
         before, self._towards = self._towards, farthest(others) or self._towards
         self._say_where()
         if self._towards != before:
@@ -158,7 +158,7 @@ class Peers:
             self.transport.is_reached_at(Address(host, port))
 
     def own_request(self) -> JoinClusterRequest:
-        """A member's, by which it says where it is, and hears whether it is one."""
+        """The request with which a member reports its address and checks its membership."""
         return self._join_request(self._me.node_id, self._me.cluster_id)
 
     def _join_request(self, node_id: int, cluster_id: str | None) -> JoinClusterRequest:
@@ -169,7 +169,7 @@ class Peers:
         )  # fmt: skip
 
     def received(self, node_id: int, message: Message) -> None:
-        """A message of Raft's has come. It counts only if it is a member's, and sound."""
+        """Handle a Raft message, if it is valid and comes from a member."""
         if not self._is_open:
             return
         if not self._is_member(node_id):
@@ -181,7 +181,7 @@ class Peers:
             self._ignore(node_id, str(error))
 
     def _ignore(self, node_id: int, why: str) -> None:
-        """Log it once for each node, and for a limited number of them. One that was removed learns that by asking."""
+        """Log an ignored node once, up to a limit. A removed node finds out by asking."""
         if node_id in self._image.removed_nodes or node_id in self._strangers:
             return
         if len(self._strangers) < MAX_STRANGERS_TOLD:
@@ -189,7 +189,7 @@ class Peers:
             logger.warning("ignoring what node %d sends about the metadata log: %s", node_id, why)
 
     async def serve(self, request: Any, peer: Peer) -> Any:
-        """Answer another node's request. Who isn't a member may only ask to become one."""
+        """Answer another node's request. A non-member may only ask to join."""
         if not self._is_open:
             raise InvalidRequest("this node is starting, and isn't a member of its cluster yet")
         if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
@@ -197,27 +197,27 @@ class Peers:
         return await self._answers.answer(request, peer)
 
     def is_expected(self, node_id: int) -> bool:
-        """Whether the cluster takes the node for live, or it hasn't registered yet."""
+        """Whether the cluster considers the node live, or it hasn't registered yet."""
         registered = self._image.nodes.get(node_id)
         return registered is None or registered.is_live
 
     def peer_up(self, peer: Peer) -> None:
-        """Nothing waits for that: what is to be sent is sent again."""
+        """Do nothing: senders retry by themselves."""
 
     def peer_down(self, node_id: int) -> None:
-        """It may have ended."""
+        """Report that the peer may be down."""
         self._when_lost(node_id)
 
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Have another node answer a request. Raises NotSent, OutcomeUnknown."""
+        """Send a request to another node. Raises NotSent, OutcomeUnknown."""
         return await self._relays.request(node_id, request, timeout_ms)
 
     def send(self, node_id: int, message: Message) -> None:
-        """Have a message of Raft's go out; it may be lost."""
+        """Send a Raft message. It may be lost."""
         self._relays.send(node_id, message)
 
     async def forward(self, node_id: int, command: bytes, timeout_s: float) -> tuple[int, int]:
-        """Have the leader take a command; gives where it stands in the log.
+        """Forward a command to the leader, and return its position in the log.
 
         Raises NotLeader, ProposalUncertain, ProposalRefused.
         """

@@ -1,4 +1,4 @@
-"""This node's registration: the cluster knows each start of a node by it, and until it ends takes the node for live."""
+"""This node's registration. It identifies one incarnation, which counts as live until the registration ends."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ CLIENT_LISTENER = "CLIENT"
 NETWORK_ADDRESS = "NETWORK"
 """The name under which a node that advertises another address also registers where it is on the network."""
 REGISTER_AGAIN_S = 0.2
-"""How long until a registration that failed is tried again."""
+"""The delay before a failed registration is retried."""
 
 
 class Registration:
-    """Made at the start, renewed whenever the cluster has declared the node dead, and ended by an orderly stop."""
+    """Created at startup, renewed whenever the cluster has declared the node dead, and ended by a graceful shutdown."""
 
     def __init__(
         self, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
         reached_at: Callable[[HostPort], HostPort],
     ) -> None:  # fmt: skip
-        """``reached_at`` says where other machines reach what listens at an address of this one."""
+        """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(settings.lease_ms / 1000)
         self.listen_address: HostPort = ("", 0)
         """Where this node serves clients."""
@@ -52,10 +52,10 @@ class Registration:
         self._reached_at = reached_at
         self._renewing: asyncio.Task[None] | None = None
         self._known_at: dict[str, HostPort] | None = None
-        """Where clients reach this node by its last registration."""
+        """The client addresses in the last registration."""
 
     async def register(self) -> None:
-        """Have the cluster know this start of the node; goes on trying while there is no controller.
+        """Register this incarnation. Retries while there is no controller.
 
         Raises RemovedFromCluster.
         """
@@ -65,7 +65,7 @@ class Registration:
                 addresses, asked_s = self._addresses(), self._clock.monotonic()
                 self._me.incarnation = await self._life.unless_failed(self._proposer.propose(self._command(addresses)))
             except NodeRemoved:
-                # the others may need its vote until they have taken it: a controller says when
+                # the others may still need its vote: a controller says when they don't
                 await self._life.unless_failed(asyncio.get_running_loop().create_future())
             except (NoController, ProposalUncertain, ProposalRefused) as error:
                 if self._proposer.log.is_alone:
@@ -80,14 +80,14 @@ class Registration:
                 return
 
     def renew(self) -> None:
-        """Register once more, beside other work."""
+        """Register again in the background."""
         if self._life.is_stopping or self._me.node_id in self._image.removed_nodes:
             return
         if self._renewing is None or self._renewing.done():
             self._renewing = asyncio.get_running_loop().create_task(self.register(), name="registering again")
 
     def renew_if_moved(self) -> None:
-        """Register once more if clients reach this node at another address than the cluster knows."""
+        """Register again if this node's client address has changed."""
         if self._known_at is not None and self._known_at != self._addresses():
             self.renew()
 
@@ -101,9 +101,9 @@ class Registration:
     async def end(self, timeout_s: float) -> None:
         """End the node's session in the log, then hand over to another live node if this one is the controller.
 
-        So the others needn't wait for a session to expire or for an election. It takes a command and an election, some
-        milliseconds each. Where it can't be done within ``timeout_s``, for want of a majority, they notice by
-        themselves that the node is silent.
+        The others then don't have to wait for a session to expire or for an election. It takes a command and an
+        election, a few milliseconds each. If there is no majority to do it within ``timeout_s``, they detect the
+        silence instead.
         """
         await self.stop()
         log, incarnation = self._proposer.log, self.session.incarnation
@@ -125,13 +125,13 @@ class Registration:
                 await self._proposer.others_have_applied()  # or they would warn that they can't reach this node
 
     async def stop(self) -> None:
-        """Renew it no more."""
+        """Stop renewing."""
         if self._renewing is not None:
             self._renewing.cancel()
             await asyncio.wait([self._renewing])
 
     def _addresses(self) -> dict[str, HostPort]:
-        """Where clients reach this node, by the names under which the cluster knows the addresses."""
+        """This node's client addresses, by listener name."""
         advertised, reached_at = self._settings.advertised_listener, self._reached_at(self.listen_address)
         if advertised is None:
             return {CLIENT_LISTENER: reached_at}

@@ -1,7 +1,7 @@
 """Two nodes that can't reach each other talk through a third one that reaches both.
 
-So a link that fails takes neither from the cluster: Raft's messages, heartbeats and commands for the controller go
-round it. Pieces of snapshots don't: they would delay what else the third node has to do.
+A failed link therefore isolates neither node: Raft messages, heartbeats and commands are routed around it. Snapshot
+chunks aren't, because they would delay the third node's other work.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ logger = logging.getLogger("walrusmq.cluster")
 CALL_TIMEOUT_MS = 2_000
 """How long a node waits for another's answer before it tries again, or elsewhere."""
 MAX_MESSAGES_UNDER_WAY = 64
-"""Raft's messages that are being relayed: more are dropped, and Raft sends again what matters."""
+"""The limit on Raft messages being relayed. More are dropped, and Raft resends what it needs."""
 
 Serve = Callable[[Any, Peer], Awaitable[Any]]
 
 
 class Relays:
-    """One for each node: sends round failed links, and passes on what others send round theirs."""
+    """Routes this node's traffic around failed links, and relays traffic for other nodes."""
 
     def __init__(self, transport: Transport, serve: Serve, received: Callable[[int, Message], None]) -> None:
         """``serve`` and ``received`` take what was relayed to this node, as if it had come from its sender."""
@@ -46,17 +46,17 @@ class Relays:
         self._messages_under_way = 0
 
     async def stop(self) -> None:
-        """Leave nothing running."""
+        """Cancel all tasks."""
         await self._tasks.end()
 
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Have a node answer a request, over another one if it can't be reached. Raises NotSent, OutcomeUnknown."""
+        """Send a request to a node, through another one if it can't be reached. Raises NotSent, OutcomeUnknown."""
         if self._transport.is_up(node_id) or not self._others(node_id):
             return await self._transport.request(node_id, request, timeout_ms)
         return await self._relayed(node_id, request, timeout_ms)
 
     def send(self, node_id: int, message: Message) -> None:
-        """Have a message of Raft's go out; it may be lost."""
+        """Send a Raft message. It may be lost."""
         is_reached = self._transport.is_up(node_id) or purpose_of(message) is not Purpose.CONTROL
         if is_reached or not self._others(node_id):
             self._transport.send(node_id, message)
@@ -100,7 +100,7 @@ class Relays:
         raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(told)
 
     async def answer(self, request: RelayRequest, peer: Peer) -> RelayResponse:
-        """Answer a request that is to be relayed, or was. Raises KafkaErrors."""
+        """Handle a relay request, as the relay or as its destination. Raises KafkaErrors."""
         if request.to == self._transport.identity.node_id:
             return await self._take(request, peer)
         if request.sender != peer.node_id:

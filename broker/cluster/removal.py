@@ -1,8 +1,8 @@
-"""How a node leaves the cluster for good: any node asks the controller, which looks at what speaks against it.
+"""Permanent removal of a node. Any node can ask the controller, which checks that the removal is safe.
 
-First its registration goes (``UnregisterNode``): that it was removed stands in the log from then on. Whoever is the
-controller then takes it out of the members, by Raft's safe single-server change. Until then it goes on voting, since
-without its vote the others may be no majority; it serves no clients any more.
+First, ``UnregisterNode`` records the removal in the log. The controller then takes the node out of the membership, with
+Raft's safe single-server change. In between, the node serves no clients but keeps voting, because the others may need
+it for a majority.
 """
 
 from __future__ import annotations
@@ -38,21 +38,21 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 REMOVE_TIMEOUT_S = 15.0
-"""Longer than some elections, and shorter than clients wait for an answer (30 s)."""
+"""Longer than several elections, and shorter than clients wait for an answer (30 s)."""
 LOOK_AGAIN_S = 0.05
 MAX_LISTED_PARTITIONS = 10
-"""As many are named in a refusal; the rest is counted."""
+"""How many partitions a refusal lists. The rest are only counted."""
 LET_KNOW_MS = 500
-"""A node that lags by more is taken out before it knows."""
+"""A node that lags by more is removed before it finds out."""
 HAND_OVER_TIMEOUT_S = 2.0
 """Longer than an election; then it is tried again."""
 
 
 def check_removable(node_id: int, image: ClusterImage, members: Configuration, reached: Set[int]) -> None:
-    """Whether a node may be removed now; ``reached`` are the members that the controller hears, and itself.
+    """Check that a node can be removed now. ``reached`` is the controller and the members that it hears from.
 
-    Raises NodeNotRegistered, NodeInUse, LastVoter, NoMajorityLeft. An acknowledged entry is never given up: a node that
-    holds partitions stays, dead or not, since nobody else has them.
+    Raises NodeNotRegistered, NodeInUse, LastVoter, NoMajorityLeft. An acknowledged entry is never discarded: a node
+    that holds partitions stays, dead or not, since nobody else has them.
     """
     if node_id in image.removed_nodes:
         raise NodeNotRegistered(f"node {node_id} has already been removed")
@@ -85,7 +85,7 @@ def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
 
 
 class Outcome(NamedTuple):
-    """What became of it; the message is empty where it was done."""
+    """The result of a removal. The message is empty on success."""
 
     code: ErrorCode
     message: str
@@ -95,13 +95,13 @@ DONE = Outcome(ErrorCode.NONE, "")
 
 
 class Removal:
-    """On every node: it has any node removed, and while this one is the controller it does that itself."""
+    """Requests removals on any node, and carries them out on the controller."""
 
     def __init__(
         self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
         ask: Callable[[int, Any, float], Coroutine[Any, Any, Any]],
     ) -> None:  # fmt: skip
-        """``ask`` has a node answer a request, this one too."""
+        """``ask`` sends a request to any node, even this one."""
         self._me = me
         self._clock = clock
         self._image = image
@@ -113,11 +113,11 @@ class Removal:
         self._is_changing = False
 
     async def stop(self) -> None:
-        """Leave nothing running."""
+        """Cancel all tasks."""
         await self._tasks.end()
 
     async def remove_node(self, node_id: int) -> Outcome:
-        """Have the controller remove a node, and wait until it is gone: no registration, no vote.
+        """Ask the controller to remove a node, and wait until it has neither a registration nor a vote.
 
         A controller that dies meanwhile may or may not have done it: then the next one is asked.
         """
@@ -129,7 +129,7 @@ class Removal:
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't applied the change yet"
             )
-        if node_id == self._me.node_id:  # it won't hear of the rest
+        if node_id == self._me.node_id:  # it won't receive the remaining entries
             return outcome
         if not await _comes_true(lambda: not self._is_member(node_id), until_s):
             return Outcome(
@@ -140,7 +140,7 @@ class Removal:
         return outcome
 
     async def _ask_controllers(self, node_id: int, until_s: float) -> Outcome:
-        """Ask until one says what became of it, or the time is over."""
+        """Retry until a controller reports the outcome, or the timeout expires."""
         is_uncertain = False
         while True:
             outcome = await self._ask_controller(node_id)
@@ -156,13 +156,13 @@ class Removal:
                 return outcome
             await asyncio.sleep(LOOK_AGAIN_S)
         if is_uncertain and outcome.code == ErrorCode.BROKER_ID_NOT_REGISTERED:
-            # the controller before had done it, and this node may be about to hear of that
+            # the previous controller removed it, and this node may not have applied that yet
             until_s = asyncio.get_running_loop().time() + CALL_TIMEOUT_MS / 1000
             return DONE if await _comes_true(lambda: self._is_known(node_id), until_s) else outcome
         return outcome
 
     async def _ask_controller(self, node_id: int) -> Outcome:
-        """Ask the present controller, which may be this node."""
+        """Ask the current controller, which may be this node."""
         controller = self._proposer.log.leader
         if controller == NOBODY:
             return Outcome(ErrorCode.NOT_CONTROLLER, "the cluster has no controller now: nothing was done")
@@ -175,12 +175,12 @@ class Removal:
         return Outcome(ErrorCode(response.error_code), response.error_message or "")
 
     def _is_known(self, node_id: int) -> bool:
-        """Whether this node knows that it was removed: by the log, or, if it is the one, by a controller's word."""
+        """Whether this node knows of the removal: from the log or, for its own removal, from a controller."""
         was_told = node_id == self._me.node_id and isinstance(self._life.failure, RemovedFromCluster)
         return was_told or node_id in self._image.removed_nodes
 
     def _is_member(self, node_id: int) -> bool:
-        """Whether it is one by what is decided."""
+        """Whether the node is in the committed membership."""
         core = self._proposer.log.core
         return core.configuration_at(core.commit).member(node_id) is not None
 
@@ -190,9 +190,10 @@ class Removal:
         return RemoveNodeResponse()
 
     async def remove(self, node_id: int) -> None:
-        """Have the log say that the node was removed; `on_turn` does the rest.
+        """Record the removal in the log. `on_turn` does the rest.
 
-        Raises NoController where this node isn't the controller, as `check_removable`, and as `Proposer.propose`.
+        Raises NoController if this node isn't the controller, and the errors of `check_removable` and
+        `Proposer.propose`.
         """
         async with self._is_deciding:
             core = self._proposer.log.core
@@ -214,7 +215,7 @@ class Removal:
             logger.warning("node %d was removed from the cluster", node_id)
 
     async def _have_emptied(self, node_id: int) -> str:
-        """Ask a node to hand on what it leads and holds, and give what is left of that in words.
+        """Ask a node to hand over its data, and describe what is left.
 
         Raises the KafkaError that says why it can't.
         """
@@ -231,7 +232,7 @@ class Removal:
         )
 
     def on_turn(self) -> None:
-        """Take removed nodes out of the members, one after the other; this node itself last, when another leads."""
+        """Drop removed nodes from the membership, one at a time. This node goes last, once another one leads."""
         if not self._image.removed_nodes:
             return
         core = self._proposer.log.core
@@ -258,7 +259,7 @@ class Removal:
             self._is_changing = False
 
     async def _let_know(self, node_id: int) -> None:
-        """Wait a moment for the node to see in the log that it was removed: afterwards it gets the log no more."""
+        """Give the node a moment to see its removal in the log, before replication to it stops."""
         request = AwaitAppliedRequest(index=self._proposer.log.applied_index, timeout_ms=LET_KNOW_MS)
         try:
             await self._ask(node_id, request, LET_KNOW_MS)
@@ -266,7 +267,7 @@ class Removal:
             logger.debug("couldn't tell node %d in time that it was removed, so it will ask: %s", node_id, error)
 
     async def _hand_over(self) -> None:
-        """Have another voter lead: the controller itself is to leave."""
+        """Transfer leadership to another voter, because the controller itself is leaving."""
         try:
             log = self._proposer.log
             if log.core.leadership is not None:
@@ -276,7 +277,7 @@ class Removal:
             self._is_changing = False
 
     def _reached(self) -> set[int]:
-        """The members that have been heard within an election's time, and this node."""
+        """This node, and the members heard from within an election timeout."""
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"
         since_s = self._clock.monotonic() - core.config.election_most_s
@@ -285,7 +286,7 @@ class Removal:
 
 
 async def _comes_true(condition: Callable[[], bool], until_s: float) -> bool:
-    """Look again and again: the log moves on without telling."""
+    """Poll a condition, because the log doesn't notify us."""
     while not condition():
         if asyncio.get_running_loop().time() >= until_s:
             return False

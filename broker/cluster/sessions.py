@@ -19,17 +19,17 @@ NEVER_S = float("-inf")
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """One that was sent: for which incarnation, and when by this node's clock."""
+    """A sent heartbeat: its incarnation, and its send time on this node's clock."""
 
     incarnation: int
     sent_s: float
 
 
 class NodeSession:
-    """Lasts from a heartbeat that is answered until ``lease_s`` after it was sent.
+    """A session lasts until ``lease_s`` after the last acknowledged heartbeat was sent.
 
-    Counted from the sending, since the controller counts from the arrival, which is later: so this node gives up before
-    anybody else gives it up, as long as their clocks run alike within ``lease.margin.ms``.
+    The node counts from the send time, and the controller from the later arrival time. So the session always expires on
+    the node first, as long as their clocks drift apart by less than ``lease.margin.ms``.
     """
 
     __slots__ = ("_lease_s", "incarnation", "valid_until_s")
@@ -40,13 +40,18 @@ class NodeSession:
         self.valid_until_s = NEVER_S
 
     def registered(self, incarnation: int, asked_s: float) -> None:
-        """The node is known under this incarnation. Earlier sessions are over, the new one began when it was asked for:
-        the controller counts from later on."""
+        """End earlier sessions, and start one for this incarnation.
+
+        It counts from when the registration was requested. The controller starts counting later.
+        """
         self.incarnation = incarnation
         self.valid_until_s = asked_s + self._lease_s
 
     def ended(self, incarnation: int) -> bool:
-        """The cluster has given up this incarnation; says whether it was the present one, which must register anew."""
+        """Record that an incarnation was declared dead.
+
+        Returns True if it is the current one, which must register again.
+        """
         if incarnation != self.incarnation:
             return False
         self.incarnation = -1
@@ -58,21 +63,21 @@ class NodeSession:
         return Heartbeat(self.incarnation, now_s)
 
     def answered(self, heartbeat: Heartbeat) -> None:
-        """The controller has answered it without an error. Answers may come late and out of order."""
+        """Record an acknowledged heartbeat. Responses may arrive late and out of order."""
         if heartbeat.incarnation == self.incarnation:
             self.valid_until_s = max(self.valid_until_s, heartbeat.sent_s + self._lease_s)
 
     def is_valid(self, now_s: float) -> bool:
-        """Whether no controller can have given up this node yet."""
+        """Whether it is certain that no controller has declared this node dead."""
         return now_s < self.valid_until_s
 
     def left_s(self, now_s: float) -> float:
-        """For how long it is valid still; 0 if it isn't."""
+        """The remaining time of the session, or 0 if it has expired."""
         return max(0.0, self.valid_until_s - now_s)
 
 
 class Refusal(Enum):
-    """Why a heartbeat isn't taken."""
+    """Why a heartbeat is refused."""
 
     NOT_CONTROLLER = auto()
     NOT_REGISTERED = auto()
@@ -81,7 +86,7 @@ class Refusal(Enum):
 
 
 class Dead(NamedTuple):
-    """A node that is to be given up: its EndSession must be proposed."""
+    """A node to declare dead, by proposing its EndSession."""
 
     node_id: int
     incarnation: int
@@ -108,9 +113,9 @@ class _Session:
 class SessionWatch:
     """Follows the image on every node, and decides while this node is the controller.
 
-    A node is given up ``lease_s + margin_s`` after it was last heard, or after this controller was elected if that was
-    later: the controller before may have heard it until then. From the proposal of its EndSession on its heartbeats
-    aren't answered, so that no session is lengthened that is about to end.
+    A node is declared dead ``lease_s + margin_s`` after its last heartbeat. If this controller was elected later, the
+    time counts from the election, because the previous controller may have heard from the node until then. Once its
+    EndSession is proposed, the node's heartbeats go unanswered, so that they can't extend the session.
     """
 
     __slots__ = ("_elected_s", "_heard_s", "_patience_s", "_sessions", "_waiting")
@@ -124,17 +129,17 @@ class SessionWatch:
 
     @property
     def is_controlling(self) -> bool:
-        """Whether this node decides now."""
+        """Whether this node is the active controller."""
         return self._elected_s is not None
 
     def registered(self, node_id: int, incarnation: int, now_s: float) -> None:
-        """A node has started anew: it must be heard within its first session."""
+        """Track a new incarnation. It must send a heartbeat before its first session expires."""
         self._sessions[node_id] = _Session(incarnation, now_s + self._patience_s)
         if self.is_controlling:
             self._heard_s[node_id] = now_s
 
     def ended(self, node_id: int, incarnation: int) -> None:
-        """The cluster has given up an incarnation."""
+        """Record that an incarnation was declared dead."""
         session = self._sessions.get(node_id)
         if session is not None and session.incarnation == incarnation:
             del self._sessions[node_id]
@@ -145,18 +150,18 @@ class SessionWatch:
         self._heard_s.pop(node_id, None)
 
     def restore(self, live: Iterable[tuple[int, int]], now_s: float) -> None:
-        """The image was replaced as a whole: these nodes are live, with these incarnations."""
+        """Reset the live nodes and their incarnations, after a snapshot has replaced the image."""
         self._sessions = {node_id: _Session(incarnation, now_s + self._patience_s) for node_id, incarnation in live}
 
     def elected(self, now_s: float) -> None:
-        """This node controls from now on: to be called once it has applied all that earlier terms have committed."""
+        """Become the controller. Call this once all entries from earlier terms are applied."""
         self._elected_s = now_s
         for session in self._sessions.values():
             session.dies_s = now_s + self._patience_s
             session.is_ending = False
 
     def deposed(self) -> list[Waiting]:
-        """Another node controls, or nobody; gives the heartbeats that stay unanswered."""
+        """Stop being the controller. Returns the unanswered heartbeats."""
         self._elected_s = None
         self._heard_s.clear()  # the next controller hears them now
         unanswered = list(self._waiting)
@@ -164,7 +169,7 @@ class SessionWatch:
         return unanswered
 
     def heard(self, node_id: int, incarnation: int, now_s: float, answer_to: Any) -> Refusal | None:
-        """A heartbeat has come; ``confirmed`` gives it back when it may be answered. None: it waits for that."""
+        """Record a heartbeat. None means that it waits until ``confirmed`` returns it."""
         if self._elected_s is None:
             return Refusal.NOT_CONTROLLER
         session = self._sessions.get(node_id)
@@ -180,7 +185,7 @@ class SessionWatch:
         return None
 
     def confirmed(self, round_began_s: float) -> list[Waiting]:
-        """A majority has confirmed this node's term in a round that began then: the heartbeats to be answered."""
+        """Return the heartbeats to answer, now that a majority has confirmed the round that began at this time."""
         answered = []
         while self._waiting and self._waiting[0].heard_s <= round_began_s:
             waiting = self._waiting.popleft()
@@ -190,7 +195,7 @@ class SessionWatch:
         return answered
 
     def tick(self, now_s: float) -> list[Dead]:
-        """The nodes to be given up now, each once until ``not_ended`` says that it failed."""
+        """Return the nodes to declare dead. Each is returned only once, unless ``not_ended`` is called for it."""
         if self._elected_s is None:
             return []
         dead = []
@@ -201,16 +206,16 @@ class SessionWatch:
         return dead
 
     def not_ended(self, dead: Dead) -> None:
-        """Its EndSession was refused for certain, so that the session goes on: it is given up again if it stays silent.
+        """Resume a session whose EndSession was definitely refused. It expires again if the node stays silent.
 
-        An unknown outcome is none of these: the session stays as it is until the image shows what became of it.
+        Don't call this for an unknown outcome: the session stays unchanged until the image shows the result.
         """
         session = self._sessions.get(dead.node_id)
         if session is not None and session.incarnation == dead.incarnation:
             session.is_ending = False
 
     def heard_s(self) -> dict[int, float]:
-        """When this controller last heard each node, also those that have been given up since."""
+        """When this controller last heard from each node, including dead ones."""
         return dict(self._heard_s)
 
     @property

@@ -1,7 +1,8 @@
-"""Who votes in the cluster: the change of the members that the controller should make next, if any.
+"""Chooses the voters: decides which membership change the controller should make next, if any.
 
-An even number of voters is never better than one fewer. Four can lose one node, as three can; two can lose none, as one
-can't, and there are two to fail. So the number is kept odd: a second node only learns until a third is there.
+An even number of voters is never better than one fewer. Four tolerate one failure, just like three. Two tolerate none,
+just like one, but either of the two can fail. So the number is kept odd: a second node stays a learner until a third
+one joins.
 """
 
 from __future__ import annotations
@@ -17,16 +18,16 @@ MAX_VOTERS = 7
 def next_change(
     members: Configuration, controller: int, *, leaving: Set[int], able: Set[int], silent: Set[int], lost: Set[int]
 ) -> Change | None:
-    """Decide on one change; the next is decided on once that is committed.
+    """Choose one change. The next is chosen after this one is committed.
 
     ``leaving`` are members that have been removed from the cluster, and go as soon as they can. ``able`` are learners
-    that could vote: they live, and have the log. ``silent`` are members that the controller doesn't hear now, ``lost``
-    those that it hasn't heard for so long that they count as gone.
+    that could vote: they are live and caught up. ``silent`` are members that the controller can't hear from now,
+    ``lost`` those that have been silent for so long that they count as gone.
     """
     voters = members.voters
     able = able & members.learners - leaving
     if leaving & {member.node_id for member in members.members}:
-        # they go first; but somebody must be there to vote in their place
+        # they go first, but only if another node can replace them
         return None if voters - leaving or not able else PromoteLearners((min(able),))
     others = voters - {controller}
     if lost & others:

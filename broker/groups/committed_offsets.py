@@ -1,4 +1,4 @@
-"""The committed offsets of a node's groups. A change is stored in the log first; then memory has it."""
+"""The committed offsets of a node's groups. A change is written to the log first, then applied in memory."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: Removals that are stored together. They may go to as many partitions, which then takes some milliseconds.
+#: How many removals are stored together. Each may go to a different partition, which takes a few milliseconds in all.
 REMOVALS_PER_BATCH = 200
 
 
@@ -52,16 +52,16 @@ class Removal(NamedTuple):
 
     group_id: str
     key: TopicPartition | None
-    """An offset's place; None: the group itself."""
+    """The offset's key, or None for the group itself."""
     present: CommittedOffset | None = None
-    """What memory has at that place; None: nothing any more."""
+    """The value in memory for that key, or None if it is gone."""
 
 
 class CommittedOffsets:
-    """Used on the event loop. What takes long goes on in turns beside all other work.
+    """Used on the event loop. Long work runs in the background, in slices.
 
     ``make`` returns a new group for an id and an owner: a client may commit offsets without being a member of any.
-    ``forget`` is told of each group that has been removed.
+    ``forget`` is called for each group that has been removed.
     """
 
     def __init__(
@@ -84,14 +84,14 @@ class CommittedOffsets:
         self._offsets = Offsets(memory)
         self._tasks = Tasks(logger)
         self._commits_under_way: Counter[str] = Counter()
-        """What has been appended for each group and isn't acknowledged yet: a removal would come behind it."""
+        """Each group's unacknowledged commits. A removal would be appended after them."""
         self._may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
         self._is_sweeping = False
         self._must_sweep_again = False
 
     async def stop(self) -> None:
-        """End the work that goes on."""
+        """Cancel the background work."""
         await self._tasks.end()
 
     def of(self, group_id: str) -> OffsetsByTopic:
@@ -110,10 +110,10 @@ class CommittedOffsets:
         return {topic: partitions for topic, partitions in present.items() if partitions}
 
     def commit(self, group_id: str, committed: Mapping[TopicPartition, CommittedOffset], done: Acknowledged) -> None:
-        """Store offsets of a group that may commit them; ``done`` is told when they are acknowledged, or why not.
+        """Store a validated commit. ``done`` is called with the acknowledgement or the error.
 
-        A group that doesn't exist is made. All offsets have the same owner. Raises InvalidGroupId, NotCoordinator, and
-        InvalidCommitOffsetSize if the owner has no room left.
+        A group that doesn't exist is created. All offsets have the same owner. Raises InvalidGroupId, NotCoordinator,
+        and InvalidCommitOffsetSize if the owner has no room left.
         """
         partition = self._log.partition_of(group_id)
         owner = next(iter(committed.values())).owner
@@ -146,7 +146,7 @@ class CommittedOffsets:
         self._log.append(partition, records, settled, answered)
 
     async def remove(self, group_id: str, keys: Iterable[TopicPartition]) -> None:
-        """Remove offsets of a group. Raises as `of`, and what storing that raises."""
+        """Remove offsets of a group. Raises the errors of `of`, and storage errors."""
         self._log.check_loaded(group_id)
         held = self._offsets.of(group_id)
         present = [(topic, index) for topic, index in keys if index in held.get(topic, {})]
@@ -163,9 +163,9 @@ class CommittedOffsets:
     async def expire(self, retention_ms: int, now_ms: Callable[[], int]) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211).
 
-        Raises NotCoordinator once there is no topic for them any more.
+        Raises NotCoordinator if the offsets topic has been deleted.
         """
-        # ids, not groups: many that are removed would be freed at once, which takes long
+        # hold ids, not groups: freeing many groups at once would block the loop
         group_ids = list(self._groups)
 
         async def offsets() -> AsyncIterator[Removal]:
@@ -183,14 +183,14 @@ class CommittedOffsets:
         await self._remove_all(whole_groups())
 
     def sweep(self) -> None:
-        """Forget the offsets of topics that have gone, beside all other work. They are hidden from now on."""
+        """Hide the offsets of deleted topics now, and remove them in the background."""
         self._may_be_stale = self._must_sweep_again = True
         if not self._is_sweeping:
             self._is_sweeping = True
             self._tasks.run(self._sweep(), "removing the offsets of deleted topics")
 
     def take_stored(self, key: OffsetCommitKey, value: OffsetCommitValue | None) -> None:
-        """Take over a record of the log while it is read at the start. Call ``sweep`` afterwards."""
+        """Apply a record while the log is loading. Call ``sweep`` afterwards."""
         if value is None:
             self._offsets.remove(key.group, (key.topic, key.partition))
         else:
@@ -206,11 +206,11 @@ class CommittedOffsets:
         return iter(self._offsets)
 
     def forget(self, group_id: str) -> None:
-        """Another node coordinates the group."""
+        """Forget a group that another node now coordinates."""
         self._offsets.drop(group_id)
 
     def forget_all(self) -> None:
-        """The log has been deleted, and everything with it."""
+        """Forget everything, because the log was deleted."""
         forgotten, self._offsets = self._offsets, Offsets(self._memory)
         self._tasks.run(self._drop(forgotten), "forgetting offsets")
 
@@ -225,7 +225,7 @@ class CommittedOffsets:
             raise InvalidCommitOffsetSize(str(error)) from error
 
     def _is_stale(self, topic: str, committed: CommittedOffset) -> bool:
-        """Whether an offset is of a topic that there isn't any more, whatever has its name now."""
+        """Whether an offset belongs to a deleted topic, even if a new topic has the same name."""
         present = self._image.topics_by_name.get(topic)
         return present is None or committed.topic_id not in (present.id, ZERO_UUID)
 
@@ -233,7 +233,7 @@ class CommittedOffsets:
         group_id, is_empty = group.group_id, group.state is GroupState.EMPTY
         subscribed: set[str] | None = set()
         if group.protocol_type is not None and not is_empty:
-            # what members of other protocols read isn't known, nor what those will that are about to share anew
+            # subscriptions are unknown for other protocols, and during a rebalance
             is_known = group.protocol_type == CONSUMER_PROTOCOL_TYPE and group.state is GroupState.STABLE
             subscribed = group.subscribed_topics() if is_known else None
         if subscribed is None:
@@ -271,7 +271,7 @@ class CommittedOffsets:
             yield from [Removal(group_id, (topic, index)) for index in stale]
 
     async def _remove_all(self, removals: AsyncIterator[Removal]) -> None:
-        """Store that these have gone, but for those that have changed. The log tells what can't be stored."""
+        """Store these removals, skipping entries that have changed. Failures are logged."""
         batch: list[Removal] = []
         async for removal in removals:
             batch.append(removal)

@@ -1,4 +1,4 @@
-"""The group coordinator: it stores what groups decide, answers for them, and keeps the time."""
+"""The group coordinator: it stores group state, sends the responses, and runs the timers."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: How long until a partition that couldn't be read is tried again.
+#: The delay before retrying a partition that couldn't be read.
 LOAD_AGAIN_S = 0.2
-#: That wait doubles up to this one.
+#: The delay doubles up to this limit.
 LONGEST_LOAD_PAUSE_S = 5.0
 MS_PER_MINUTE = 60_000
 
@@ -81,7 +81,7 @@ class GroupCoordinator:
             self._log, image, self._limits.memory, turns, self._groups, self._make, self._forget
         )
         self._topic_id = b""
-        """The ``__consumer_offsets`` that groups and offsets are of."""
+        """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
         self._tasks = Tasks(logger)
         self._alarms = Alarms(self.now_ms, self._ring)
         self._led: set[int] = set()
@@ -94,7 +94,7 @@ class GroupCoordinator:
         """Completed since the start."""
 
     def start(self) -> None:
-        """Begin to load what is stored, beside all other work."""
+        """Start loading the stored groups in the background."""
         self._ahead_ms = self._clock.now_ms() - int(self._clock.monotonic() * 1000)
         self._image.subscribe(self._follow)
         topic = self._log.topic
@@ -107,7 +107,7 @@ class GroupCoordinator:
         self._tasks.run(self._expire(), "expiring offsets")
 
     async def stop(self) -> None:
-        """Tell those who wait that the coordinator is going, and do nothing more."""
+        """Answer all waiting requests, and stop."""
         self._image.unsubscribe(self._follow)
         self._alarms.stop()
         for deferred, answer in list(self._waiting.items()):
@@ -118,7 +118,7 @@ class GroupCoordinator:
 
     @property
     def is_loading(self) -> bool:
-        """Whether some of what is stored isn't there yet."""
+        """Whether any stored groups are still loading."""
         return bool(self._log.loading)
 
     @property
@@ -127,11 +127,11 @@ class GroupCoordinator:
         return len(self._groups)
 
     def now_ms(self) -> int:
-        """The time for groups: the wall clock's at the start, and steady from then on."""
+        """The clock for groups. It starts at the wall clock time, and is monotonic from then on."""
         return int(self._clock.monotonic() * 1000) + self._ahead_ms
 
     def group(self, group_id: str) -> Group | None:
-        """The group if there is one; the empty id too, under which old clients keep offsets.
+        """Look up a group. The empty id is allowed, because old clients keep offsets under it.
 
         Raises CoordinatorLoadInProgress, NotCoordinator.
         """
@@ -139,13 +139,13 @@ class GroupCoordinator:
         return self._groups.get(group_id)
 
     def group_of_members(self, group_id: str) -> Group | None:
-        """The group if there is one, and may have members by its id. Raises InvalidGroupId, and as `group`."""
+        """Look up a group by an id that is valid for members. Raises InvalidGroupId, and the errors of `group`."""
         if not group_id:
             raise InvalidGroupId("a group's id can't be empty")
         return self.group(group_id)
 
     def group_to_join(self, request: JoinGroupRequest, client_host: str) -> Group | None:
-        """The group, which is made for a new member; None if there is none that the member can be of.
+        """Look up a group, creating it for a new member. None if an existing member's group is gone.
 
         Raises InvalidGroupId, InvalidSessionTimeout, GroupMaxSizeReached, and as `group_of_members`.
         """
@@ -165,7 +165,7 @@ class GroupCoordinator:
         return list(self._groups.values())
 
     def new_member_id(self, name: str) -> str:
-        """An id for a member that has none yet: readable, as in Kafka, and never given twice."""
+        """An id for a member that has none yet: readable, as in Kafka, and never reused."""
         return f"{name}-{uuid.uuid4()}"
 
     def waiting(self, answer_at_stop: Any) -> Deferred:
@@ -175,7 +175,7 @@ class GroupCoordinator:
         return deferred
 
     def act(self, group: Group) -> None:
-        """Do what a group has decided: answer, store, and set its alarm."""
+        """Carry out a group's effects: respond, store, and set its timer."""
         for effect in group.take_effects():
             match effect:
                 case Reply(to, response):
@@ -190,7 +190,7 @@ class GroupCoordinator:
             self._alarms.arm(group.group_id, group.next_deadline_ms)
 
     async def delete(self, group_id: str) -> None:
-        """Forget a group and its offsets, though members may be about to join.
+        """Forget a group and its offsets, even if members may be about to join.
 
         Raises what `group` does, GroupIdNotFound, NonEmptyGroup.
         """
@@ -207,7 +207,7 @@ class GroupCoordinator:
         await self.committed.expire(retention_ms, self._clock.now_ms)
 
     async def leader_for(self, group_id: str) -> int:
-        """The node that coordinates a group; the topic is made if need be. Raises CoordinatorNotAvailable."""
+        """The node that coordinates a group. Creates the topic if needed. Raises CoordinatorNotAvailable."""
         if self._log.topic is None:
             await self._log.make()
         try:
@@ -216,7 +216,7 @@ class GroupCoordinator:
             raise CoordinatorNotAvailable(str(error)) from error
 
     def catch_up(self) -> None:
-        """The image was replaced by a later one while the node runs: topics may have come and gone."""
+        """Catch up after a snapshot replaced the image. Topics may have been created or deleted."""
         topic = self._log.topic
         if self._topic_id and (topic is None or topic.id != self._topic_id):
             self._forget_all()
@@ -229,7 +229,7 @@ class GroupCoordinator:
         return group
 
     def _forget(self, group: Group) -> None:
-        """The group is gone. Tell those who wait in it."""
+        """Forget a group, and answer its waiting requests."""
         del self._groups[group.group_id]
         self._retire(group)
 
@@ -270,7 +270,7 @@ class GroupCoordinator:
             self._look_who_leads()
 
     def _look_who_leads(self) -> None:
-        """Take over the groups of partitions that this node leads by now, and forget those that others lead."""
+        """Take over the groups of partitions that this node now leads, and forget those that others lead."""
         before, self._led = self._led, self._log.led_indexes
         for index in before - self._led:
             self._log.loading.discard(index)
@@ -290,7 +290,7 @@ class GroupCoordinator:
                         self._forget(group)
 
     def _forget_all(self) -> None:
-        """The ``__consumer_offsets`` that everything is of has been deleted."""
+        """Forget everything, because ``__consumer_offsets`` was deleted."""
         self._topic_id = b""
         self._led = set()
         self._log.loading.clear()
@@ -304,11 +304,11 @@ class GroupCoordinator:
             self._retire(groups.pop())  # freed one by one: all at once would take long
 
     async def _load_all(self, partitions: Sequence[Partition]) -> None:
-        """Load one after the other, so that the first groups are there early."""
+        """Load one partition at a time, so that the first groups are available early."""
         for partition in partitions:
             try:
                 await self._load(partition)
-            except KafkaError as error:  # a segment may be on its way from the last coordinator
+            except KafkaError as error:  # a segment may be on its way from the previous coordinator
                 logger.info("%s can't be read yet: %s", partition, error)
                 self._tasks.run(self._load_later(partition), f"loading {partition} again")
         self.committed.sweep()

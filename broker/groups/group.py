@@ -1,4 +1,4 @@
-"""The life of a group with the classic protocol: who is in it, and in which generation.
+"""The state machine of a classic-protocol group: its members and generations.
 
 It has no I/O: messages and the time go in, answers and state to store come out of ``take_effects``. The rules are those
 of Kafka's coordinator, with static members (KIP-345), member ids that are handed out first (KIP-394) and checks of
@@ -64,7 +64,7 @@ class Group:
     """One group. Every deadline is a time in ms on the clock that the caller's ``now_ms`` comes from."""
 
     def __init__(self, group_id: str, limits: GroupLimits, now_ms: int, owner: str = "") -> None:
-        """``owner`` is the address of the client for which it is made; empty for a group that was stored."""
+        """``owner`` is the address of the client that created the group. It is empty for a loaded group."""
         self.group_id = group_id
         self.state = GroupState.EMPTY
         self.protocol_type: str | None = None
@@ -73,9 +73,9 @@ class Group:
         self.leader: str | None = None
         self.members = Roster(limits.memory)
         self.empty_since_ms: int | None = now_ms
-        """Since when the group has had no members; None if that isn't known. Means nothing while it has some."""
+        """When the group became empty, or None if unknown. Meaningless while it has members."""
         self.next_deadline_ms: int | None = None
-        """When ``tick`` has something to do at the earliest."""
+        """The earliest time at which ``tick`` has work to do."""
         self._limits = limits
         self._owner = owner
         limits.memory.take(owner, bytes_of_group(group_id))
@@ -94,7 +94,7 @@ class Group:
 
     @classmethod
     def restored(cls, group_id: str, value: GroupMetadataValue, limits: GroupLimits, now_ms: int) -> Group:
-        """A group as it was stored; its members' sessions start anew."""
+        """Restore a stored group. Its members' sessions restart."""
         group = cls(group_id, limits, now_ms)
         group.generation = value.generation
         group.protocol_type = value.protocol_type or None
@@ -118,7 +118,7 @@ class Group:
         return not self.members and not self._pending
 
     def take_effects(self) -> list[Effect]:
-        """What is to be done since the last call, in this order."""
+        """Return the effects since the last call, in order."""
         return self._answers.take_effects()
 
     def join(
@@ -198,7 +198,7 @@ class Group:
         return codes
 
     def check_commit(self, member_id: str, instance_id: str | None, generation: int, now_ms: int) -> None:
-        """Extend the session of a member that may commit offsets now. Raises why it may not."""
+        """Check that a member may commit offsets, and extend its session. Raises a KafkaError if it may not."""
         self._check_alive()
         if generation < 0 and self.state is GroupState.EMPTY:
             return
@@ -210,7 +210,7 @@ class Group:
         self._touch(member, now_ms)
 
     def stored(self, generation: int, error: KafkaError | None, now_ms: int) -> None:
-        """Take the outcome of the oldest unfinished Store of a generation, and go on with what waited for it."""
+        """Handle the outcome of a generation's oldest pending Store, and resume the work that waited for it."""
         if self._assignments is not None and generation == self.generation:
             self._end_sync(error, now_ms)
             return
@@ -221,7 +221,7 @@ class Group:
                 return
 
     def tick(self, now_ms: int) -> None:
-        """Do what is due."""
+        """Handle expired deadlines."""
         if self.next_deadline_ms is None or now_ms < self.next_deadline_ms or self.state is GroupState.DEAD:
             return
         self._end_sessions(now_ms)
@@ -237,13 +237,13 @@ class Group:
         self.next_deadline_ms = min(deadlines, default=None)
 
     def rebalance(self, now_ms: int) -> None:
-        """Have all members join again, as if one of them had changed what it wants."""
+        """Make all members rejoin, as if one had changed its subscription."""
         self._check_alive()
         if self.state in _WITH_ASSIGNMENTS:
             self._prepare_rebalance(now_ms)
 
     def retire(self) -> None:
-        """End the group: it was deleted, or its node no longer coordinates it. Refuse what waits."""
+        """End the group: it was deleted, or its node no longer coordinates it. Fail the waiting requests."""
         error = NotCoordinator(f"group {self.group_id} is gone")
         for member_id in self.members:
             self._answers.fail(member_id, error)
@@ -257,7 +257,7 @@ class Group:
         self.state = GroupState.DEAD
 
     def subscribed_topics(self) -> set[str] | None:
-        """The topics that the members of a consumer group want; None if they can't be read."""
+        """The topics that the members of a consumer group subscribe to; None if they can't be read."""
         if self.protocol_type != CONSUMER_PROTOCOL_TYPE:
             return None
         return self.members.subscribed_topics(self.protocol)
@@ -386,7 +386,7 @@ class Group:
             self._prepare_rebalance(now_ms)
 
     def _go_on(self, now_ms: int) -> None:
-        """Members have left: rebalance, or go on with a rebalance that waited for them."""
+        """Start a rebalance after members have left, or continue one that was waiting for them."""
         if self.state in _WITH_ASSIGNMENTS and self._has_lost_members:
             self._prepare_rebalance(now_ms)
         elif self.state is GroupState.PREPARING_REBALANCE:
@@ -533,7 +533,7 @@ class Group:
         self.members.add(member)
 
     def _remove(self, member_id: str, error: KafkaError) -> None:
-        """Take a member out, and refuse what it waits for with this error."""
+        """Remove a member, and fail its waiting requests with this error."""
         self._answers.dismiss(member_id, error)
         self.members.remove(member_id)
         self._missing_syncs.discard(member_id)
@@ -585,7 +585,7 @@ class Group:
             self.next_deadline_ms = deadline_ms
 
     def _fail_all_syncs(self, error: KafkaError, now_ms: int) -> None:
-        """Refuse all who wait for assignments. Their sessions, which were suspended, begin again."""
+        """Fail all waiting SyncGroup requests, and resume those members' suspended sessions."""
         for member_id in list(self._answers.syncs):
             self._answers.fail_sync(member_id, error)
             self._touch(self.members[member_id], now_ms)

@@ -1,4 +1,4 @@
-"""What a group says: answers to its members, state to store, and how both are worded."""
+"""A group's outputs: responses to its members, and state to store."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ class Reply:
 
 @dataclass(slots=True)
 class Store:
-    """State to store. ``Group.stored`` is to be told how that ended."""
+    """State to store. Report the outcome to ``Group.stored``."""
 
     generation: int
     value: GroupMetadataValue
 
 
 Effect = Reply | Store
-"""What a group wants done."""
+"""An action that a group asks its coordinator to take."""
 
-#: Stored or sent by a version that has no rebalance timeout: the session timeout counts.
+#: Stored or sent by a version that has no rebalance timeout: the session timeout is used instead.
 NO_TIMEOUT = -1
 
 
@@ -58,7 +58,7 @@ def joining_member(request: JoinGroupRequest, client_id: str, client_host: str) 
 
 
 def stored_member(stored: MemberMetadata, protocol: str | None) -> Member:
-    """A member as the group's last generation was stored, which went by ``protocol``."""
+    """Restore a member from the last stored generation, which used ``protocol``."""
     has_rebalance_timeout = stored.rebalance_timeout != NO_TIMEOUT
     return Member(
         member_id=stored.member_id,
@@ -121,7 +121,7 @@ def described(group: Group) -> DescribedGroup:
 
 
 def joined(group: Group, member: Member, with_members: bool, leader: str, skip_assignment: bool) -> JoinGroupResponse:
-    """What a member is told of the generation that it is in; ``with_members`` as the leader is."""
+    """The JoinGroup response for the current generation. The leader gets it ``with_members``."""
     return JoinGroupResponse(
         generation_id=group.generation,
         protocol_type=group.protocol_type,
@@ -139,32 +139,32 @@ def joined(group: Group, member: Member, with_members: bool, leader: str, skip_a
 
 
 def refused_join(member_id: str, error: KafkaError) -> JoinGroupResponse:
-    """The answer to a JoinGroup that can't be served; its protocol is null, which only versions from 7 on can say."""
+    """A JoinGroup error response. Its protocol is null, which only versions 7 and later can encode."""
     return JoinGroupResponse(error_code=error.code, protocol_name=None, leader="", member_id=member_id, members=[])
 
 
 class Answers:
-    """What a group has to answer. ``joins`` and ``syncs`` have, by member, where the answer goes that it waits for."""
+    """A group's pending responses. ``joins`` and ``syncs`` map each waiting member to its reply target."""
 
     __slots__ = ("effects", "joins", "syncs")
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
-        """What is to be done, in this order."""
+        """The pending effects, in order."""
         self.joins: dict[str, object] = {}
         self.syncs: dict[str, object] = {}
 
     def take_effects(self) -> list[Effect]:
-        """What is to be done since the last call."""
+        """Return the effects since the last call."""
         effects, self.effects = self.effects, []
         return effects
 
     def are_awaited_by(self, member_id: str) -> bool:
-        """Whether the member waits for one."""
+        """Whether the member is waiting for a response."""
         return member_id in self.joins or member_id in self.syncs
 
     def reply(self, to: object, response: Any) -> None:
-        """Give an answer."""
+        """Queue a response."""
         self.effects.append(Reply(to, response))
 
     def reply_join(
@@ -177,7 +177,7 @@ class Answers:
         leader: str | None = None,
         skip_assignment: bool = False,
     ) -> None:
-        """Tell a member of the present generation; ``with_members`` as its leader is told."""
+        """Send a member the current generation. The leader gets it ``with_members``."""
         self.reply(to, joined(group, member, with_members, leader or group.leader or "", skip_assignment))
 
     def reply_sync(self, group: Group, to: object, member: Member) -> None:
@@ -188,7 +188,7 @@ class Answers:
         self.reply(to, response)
 
     def store(self, group: Group, now_ms: int, assignments: Mapping[str, bytes] | None) -> None:
-        """Have the group written down."""
+        """Queue the group's state for storage."""
         self.effects.append(Store(group.generation, stored_value(group, now_ms, assignments)))
 
     def refuse_join(self, to: object, member_id: str, error: KafkaError) -> None:
@@ -198,24 +198,24 @@ class Answers:
         self.reply(to, SyncGroupResponse(error_code=error.code))
 
     def await_join(self, member_id: str, to: object) -> None:
-        """The member waits for the next generation. An earlier request of its is refused."""
+        """Hold a JoinGroup until the next generation, and fail the member's previous one."""
         self.fail_join(member_id, RebalanceInProgress("another JoinGroup of the member replaces this one"))
         self.joins[member_id] = to
 
     def await_sync(self, member_id: str, to: object) -> None:
-        """The member waits for its assignment. An earlier request of its is refused."""
+        """Hold a SyncGroup until the assignments arrive, and fail the member's previous one."""
         self.fail_sync(member_id, RebalanceInProgress("another SyncGroup of the member replaces this one"))
         self.syncs[member_id] = to
 
     def dismiss(self, member_id: str, error: KafkaError) -> None:
-        """Refuse whatever a removed member waits for. It gets no id to join again with."""
+        """Fail a removed member's waiting requests. It gets no id to rejoin with."""
         to = self.joins.pop(member_id, None)
         if to is not None:
             self.refuse_join(to, "", error)
         self.fail_sync(member_id, error)
 
     def fail(self, member_id: str, error: KafkaError) -> None:
-        """Refuse whatever the member waits for."""
+        """Fail the member's waiting requests."""
         self.fail_join(member_id, error)
         self.fail_sync(member_id, error)
 

@@ -1,4 +1,4 @@
-"""Who is in a group, what its members can do, and what a node allows them."""
+"""Group members, their protocols, and the node's limits on them."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscri
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: What groups, members and committed offsets may take together, unless ``max.groups.bytes`` says otherwise.
+#: The default for ``max.groups.bytes``: the memory for groups, members and committed offsets together.
 MAX_GROUPS_BYTES = 512 << 20
-#: What objects take beside their texts, measured with Python 3.11.
+#: Object overhead, excluding strings, measured with Python 3.11.
 GROUP_BYTES = 2500
 MEMBER_BYTES = 700
 PENDING_BYTES = 300
@@ -34,10 +34,10 @@ PROTOCOL_BYTES = 250
 MAX_PENDING_MEMBERS = 10_000
 #: How long a new member may wait for its first rebalance to end: it can't heartbeat meanwhile. Kafka's value.
 NEW_MEMBER_PATIENCE_MS = 5 * 60 * 1000
-#: Characters of a group's id. As many groups as fit into `MAX_GROUPS_BYTES` can then be listed in one answer.
+#: The maximum length of a group id. With it, all groups that fit in `MAX_GROUPS_BYTES` fit in one response.
 MAX_GROUP_ID_LENGTH = 255
-#: Characters of each name that a member gives itself and its protocols. Others are told all of them, and a member's id
-#: is made of one. Kafka's clients take instance ids of up to 249.
+#: The maximum length of a member's names and protocol names. They are sent to other members, and one becomes part of
+#: the member id. Kafka's clients allow instance ids of up to 249 characters.
 MAX_NAME_LENGTH = 1000
 
 CONSUMER_PROTOCOL_TYPE = "consumer"
@@ -48,7 +48,7 @@ Protocols = list[tuple[str, bytes]]
 
 
 class GroupState(Enum):
-    """Where a group is in its life; the values are Kafka's names."""
+    """A group's state. The values are Kafka's names."""
 
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"
@@ -69,12 +69,12 @@ class Member:
     session_timeout_ms: int
     protocols: Protocols
     deadline_ms: int
-    """When the session ends, unless the member is heard of before."""
+    """When the session expires, unless it is extended."""
     is_new: bool = True
-    """It has never been answered a JoinGroup, and so can't send heartbeats."""
+    """It hasn't had a JoinGroup response yet, so it can't send heartbeats."""
     assignment: bytes = b""
     protocol_type: str | None = None
-    """What it joined with; the first member's is the group's."""
+    """The protocol type that it joined with. The first member sets the group's."""
 
     def metadata(self, protocol: str | None) -> bytes:
         """The member's metadata for a protocol; empty if it doesn't support it."""
@@ -98,9 +98,9 @@ def topics_of(metadata: bytes) -> list[str] | None:
 
 
 class GroupsMemory(Shares):
-    """What groups, members and committed offsets take, by the address of the client that brought them.
+    """The memory used by groups, members and committed offsets, per client address.
 
-    What the node has stored is counted at the start, and never refused.
+    Stored state is counted at startup, and never refused.
     """
 
     __slots__ = ("_has_warned",)
@@ -110,7 +110,7 @@ class GroupsMemory(Shares):
         self._has_warned = False
 
     def check(self, owner: str, more_bytes: int) -> None:
-        """Raise GroupMaxSizeReached if an owner can't have so much more; the log says so the first time."""
+        """Raise GroupMaxSizeReached if this would exceed the owner's share. The first refusal is logged."""
         if self.has_room(owner, more_bytes):
             return
         held_mb, used_mb, all_mb = self.held_by(owner) >> 20, self.used >> 20, self.capacity >> 20
@@ -127,19 +127,19 @@ class GroupsMemory(Shares):
         raise GroupMaxSizeReached(f"groups and offsets from {owner} hold {held_mb} MB, and there is no room for more")
 
     def give_back(self, owner: str, amount: int) -> None:
-        """As `Shares.give_back`. The log warns again after there has been much room."""
+        """As `Shares.give_back`. Re-enables the warning once enough memory is free."""
         super().give_back(owner, amount)
         if self.used < self.capacity // 4:
             self._has_warned = False
 
 
 def bytes_of_group(group_id: str) -> int:
-    """What a group without members takes."""
+    """The memory used by an empty group."""
     return GROUP_BYTES + len(group_id)
 
 
 def bytes_of_member(member: Member) -> int:
-    """What a member takes with its protocols."""
+    """The memory used by a member and its protocols."""
     texts = len(member.member_id) + len(member.instance_id or "") + len(member.client_id)
     protocols = sum(PROTOCOL_BYTES + len(name) + len(data) for name, data in member.protocols)
     return MEMBER_BYTES + texts + protocols + len(member.assignment)
@@ -152,7 +152,7 @@ def check_group_id(group_id: str) -> None:
 
 
 def check_names(member: Member) -> None:
-    """Raise InvalidRequest if a name of a member is too long to tell others."""
+    """Raise InvalidRequest if one of a member's names is too long."""
     protocols = (name for name, _ in member.protocols)
     for name in (member.client_id, member.instance_id, member.protocol_type, *protocols):
         if name is not None and len(name) > MAX_NAME_LENGTH:
@@ -194,7 +194,7 @@ class PendingMembers:
     def __init__(self, memory: GroupsMemory) -> None:
         self._memory = memory
         self._pending: dict[str, tuple[int, str]] = {}
-        """When each is forgotten, and which address it was given to."""
+        """Each id's expiry time, and the address that it was given to."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -214,7 +214,7 @@ class PendingMembers:
         self._pending[member_id] = deadline_ms, client_host
 
     def remove(self, member_id: str) -> bool:
-        """The member has joined, or won't any more; False if the id isn't pending."""
+        """Remove an id whose member has joined or given up. Returns False if it isn't pending."""
         if member_id not in self._pending:
             return False
         _, client_host = self._pending.pop(member_id)
@@ -222,7 +222,7 @@ class PendingMembers:
         return True
 
     def end(self, now_ms: int) -> None:
-        """Forget those whose time is over."""
+        """Forget expired ids."""
         for member_id in [key for key, (deadline_ms, _) in self._pending.items() if now_ms >= deadline_ms]:
             self.remove(member_id)
 
@@ -232,12 +232,12 @@ class PendingMembers:
             self.remove(member_id)
 
     def deadlines_ms(self) -> Iterable[int]:
-        """When each is forgotten."""
+        """The expiry time of each id."""
         return (deadline_ms for deadline_ms, _ in self._pending.values())
 
 
 class Roster(Mapping[str, Member]):
-    """The members of a group by their ids, in the order in which they came. Only its methods change it."""
+    """The members of a group by their ids, in join order. Only its methods change it."""
 
     __slots__ = ("_ids_by_instance", "_members", "_memory", "protocol_counts")
 
@@ -246,7 +246,7 @@ class Roster(Mapping[str, Member]):
         self._members: dict[str, Member] = {}
         self._ids_by_instance: dict[str, str] = {}
         self.protocol_counts: Counter[str] = Counter()
-        """How many members support each protocol. Names that nobody has left are taken out: they can't pile up."""
+        """How many members support each protocol. Unused names are removed, so that they don't pile up."""
 
     def __getitem__(self, member_id: str) -> Member:
         return self._members[member_id]
@@ -262,7 +262,7 @@ class Roster(Mapping[str, Member]):
         return None if instance_id is None else self._ids_by_instance.get(instance_id)
 
     def check_room(self, joining: Member, member_id: str) -> None:
-        """Raise GroupMaxSizeReached if there is no room for what a member brings beyond what it has already."""
+        """Raise GroupMaxSizeReached if there is no room for the extra memory that a member needs."""
         present = self._members.get(member_id or self.id_of(joining.instance_id) or "")
         more_bytes = bytes_of_member(joining) - (0 if present is None else bytes_of_member(present))
         if more_bytes > 0:
@@ -276,7 +276,7 @@ class Roster(Mapping[str, Member]):
             self._ids_by_instance[member.instance_id] = member.member_id
 
     def update(self, member: Member, joining: Member) -> None:
-        """Take over what a member says about itself now."""
+        """Update a member from its latest request."""
         self._uncount(member)
         member.protocols = joining.protocols
         member.session_timeout_ms = joining.session_timeout_ms
@@ -284,7 +284,7 @@ class Roster(Mapping[str, Member]):
         self._count(member)
 
     def replace(self, old_id: str, new: Member) -> None:
-        """Put a static member that came back in the place of what it was before."""
+        """Replace a static member with its new instance."""
         assert new.instance_id is not None
         old = self._members[old_id]
         self._members = {new.member_id if key == old_id else key: value for key, value in self._members.items()}
@@ -294,23 +294,23 @@ class Roster(Mapping[str, Member]):
         self._ids_by_instance[new.instance_id] = new.member_id
 
     def remove(self, member_id: str) -> None:
-        """Take a member out."""
+        """Remove a member."""
         member = self._members.pop(member_id)
         self._uncount(member)
         if member.instance_id is not None:
             del self._ids_by_instance[member.instance_id]
 
     def clear(self) -> None:
-        """Take all out."""
+        """Remove all members."""
         for member_id in list(self._members):
             self.remove(member_id)
 
     def record_bytes(self, assignments: Mapping[str, bytes]) -> int:
-        """About what the group's record takes with these assignments."""
+        """The approximate size of the group's record with these assignments."""
         return sum(_record_bytes(member, assignments) for member in self._members.values())
 
     def largest(self, assignments: Mapping[str, bytes], excess_bytes: int) -> list[str]:
-        """The members that take most of the record: as many as make up the excess."""
+        """The largest members, just enough to cover the excess."""
         chosen = []
         sizes = {member.member_id: _record_bytes(member, assignments) for member in self._members.values()}
         for member_id in sorted(sizes, key=sizes.__getitem__, reverse=True):
@@ -321,13 +321,13 @@ class Roster(Mapping[str, Member]):
         return chosen
 
     def check_assignments(self, leader_id: str, given_bytes: int) -> None:
-        """Raise GroupMaxSizeReached if there is no room for what a leader assigns beyond what members have."""
+        """Raise GroupMaxSizeReached if there is no room for the extra memory that the assignments need."""
         more_bytes = given_bytes - sum(len(member.assignment) for member in self._members.values())
         if more_bytes > 0:
             self._memory.check(self._members[leader_id].client_host, more_bytes)
 
     def assign(self, assignments: Mapping[str, bytes]) -> None:
-        """Give each member its assignment by its id; nothing to those that aren't named."""
+        """Set each member's assignment. Members that aren't listed get an empty one."""
         for member_id, member in self._members.items():
             self._memory.give_back(member.client_host, len(member.assignment))
             member.assignment = assignments.get(member_id, b"")
@@ -338,7 +338,7 @@ class Roster(Mapping[str, Member]):
         return any(self.protocol_counts[name] == len(self) for name in protocols)
 
     def chosen_protocol(self, leader_id: str | None) -> str:
-        """What most members prefer among what all support; of equals, what the leader prefers."""
+        """The most preferred protocol that all members support. The leader's preference breaks ties."""
         common = {name for name, count in self.protocol_counts.items() if count == len(self)}
         members = list(self._members.values())
         votes = Counter(next(name for name, _ in member.protocols if name in common) for member in members)
@@ -347,7 +347,7 @@ class Roster(Mapping[str, Member]):
         return next(name for name, _ in [*leader.protocols, *((vote, b"") for vote in votes)] if votes[name] == best)
 
     def subscribed_topics(self, protocol: str | None) -> set[str] | None:
-        """The topics that consumers want by this protocol, or by their own first; None if one can't be read."""
+        """The subscribed topics under this protocol, or under each member's first one. None if any is unreadable."""
         topics: set[str] = set()
         for member in self._members.values():
             wanted = topics_of(member.metadata(protocol or member.protocols[0][0]))
@@ -357,7 +357,7 @@ class Roster(Mapping[str, Member]):
         return topics
 
     def rebalance_timeout_ms(self) -> int:
-        """The longest that a member wants to be waited for; 0 if there is none."""
+        """The longest rebalance timeout of any member, or 0 without members."""
         return max((member.rebalance_timeout_ms for member in self._members.values()), default=0)
 
     def _count(self, member: Member) -> None:

@@ -1,4 +1,4 @@
-"""Committed offsets: what a group has, when it expires, and how it stands in a record."""
+"""Committed offsets: their in-memory form, their expiry, and their record format."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from walrusmq.protocol.records.batch import Record
 
 NO_EPOCH = -1
 NO_EXPIRY_MS = -1
-#: What one takes besides its metadata: 180 to 430 bytes, by how many partitions of a topic a group reads.
+#: The memory per offset, excluding metadata: 180 to 430 bytes, depending on the partitions per topic.
 OFFSET_BYTES = 300
 
 MAX_PLACES_KEPT = 16_384
-"""Groups whose partition is known without hashing their ids: each heartbeat asks for it."""
+"""The size of the cache from group id to partition, which every heartbeat needs."""
 MAX_KEPT_LENGTH = 255
-"""Longer ids are hashed each time: a client could have the node keep half a gigabyte of them."""
+"""Longer ids are hashed each time: a client could make the node keep half a gigabyte of them."""
 _PREFIX = Struct(">h")
 _KEY_TYPES = {number: kind for kind, number in RECORD_TYPES.items()} | {0: OffsetCommitKey}
 _VALUE_TYPES: dict[type, type] = {OffsetCommitKey: OffsetCommitValue, GroupMetadataKey: GroupMetadataValue}
-#: The versions in which Kafka writes values: an offset with an end of its own has no field for epoch and topic id.
+#: The value versions that Kafka writes. The one with an expiry time has no fields for epoch and topic id.
 OFFSET_VERSION = 4
 EXPIRING_OFFSET_VERSION = 1
 GROUP_VERSION = 3
@@ -43,7 +43,7 @@ TopicPartition = tuple[str, int]
 
 
 class CommittedOffset(NamedTuple):
-    """How far a group has come in one partition."""
+    """A group's position in one partition."""
 
     offset: int
     leader_epoch: int = NO_EPOCH
@@ -52,9 +52,9 @@ class CommittedOffset(NamedTuple):
     expire_ms: int = NO_EXPIRY_MS
     """When it expires, if the client said so (OffsetCommit up to version 4); else the node's retention decides."""
     topic_id: bytes = ZERO_UUID
-    """The topic that it was committed for, among all that may have the name one after the other; zeros: unknown."""
+    """The topic's id, which tells a recreated topic from the old one. All zeros if unknown."""
     owner: str = ""
-    """The client to whose share of the memory it counts; empty for one that was read from the log."""
+    """The client that is charged for its memory. Empty if it was loaded from the log."""
 
 
 OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
@@ -77,11 +77,11 @@ class Offsets:
         return iter(self._by_group)
 
     def of(self, group_id: str) -> OffsetsByTopic:
-        """The offsets of a group, to be read; empty if it has none."""
+        """A group's offsets, which may be empty. Don't modify them."""
         return self._by_group.get(group_id, {})
 
     def growth_bytes(self, group_id: str, committed: Mapping[TopicPartition, CommittedOffset]) -> int:
-        """How much more is held once these are set; negative for less."""
+        """The change in memory use if these are set. It may be negative."""
         held = self.of(group_id)
         growth = sum(map(bytes_of_offset, committed.values()))
         for topic, partition in committed if held else ():
@@ -91,7 +91,7 @@ class Offsets:
         return growth
 
     def set(self, group_id: str, key: TopicPartition, committed: CommittedOffset) -> None:
-        """A commit has been stored."""
+        """Apply a stored commit."""
         topic, partition = key
         partitions = self._by_group.setdefault(group_id, {}).setdefault(topic, {})
         present = partitions.get(partition)
@@ -101,7 +101,7 @@ class Offsets:
         self._memory.take(committed.owner, bytes_of_offset(committed))
 
     def remove(self, group_id: str, key: TopicPartition) -> None:
-        """A removal has been stored. Removing nothing does nothing."""
+        """Apply a stored removal. A missing offset is ignored."""
         topic, partition = key
         topics = self._by_group.get(group_id, {})
         partitions = topics.get(topic, {})
@@ -114,24 +114,24 @@ class Offsets:
             self._by_group.pop(group_id, None)
 
     def drop(self, group_id: str) -> None:
-        """Forget all that a group has."""
+        """Forget all of a group's offsets."""
         for partitions in self._by_group.pop(group_id, {}).values():
             for committed in partitions.values():
                 self._memory.give_back(committed.owner, bytes_of_offset(committed))
 
 
 def bytes_of_offset(committed: CommittedOffset) -> int:
-    """What a committed offset takes in memory."""
+    """The memory used by a committed offset."""
     return OFFSET_BYTES + len(committed.metadata)
 
 
 def expired(
     partitions: Mapping[int, CommittedOffset], *, empty_since_ms: int | None, retention_ms: int, now_ms: int
 ) -> list[int]:
-    """The partitions of a topic that nobody is subscribed to whose offsets are to go (KIP-211).
+    """The partitions with expired offsets, in a topic that has no subscribers (KIP-211).
 
-    ``empty_since_ms`` is when a group that had members lost the last one, None where the commits themselves count.
-    If a client said how long its offset is to be kept, that counts.
+    ``empty_since_ms`` is when the group lost its last member, or None to use the commit times. An expiry time from the
+    client takes precedence.
     """
     return [index for index, each in partitions.items() if now_ms >= _end_ms(each, empty_since_ms, retention_ms)]
 
@@ -143,18 +143,18 @@ def _end_ms(committed: CommittedOffset, empty_since_ms: int | None, retention_ms
 
 
 class OffsetRecord(NamedTuple):
-    """One record: its value is None where it deletes what the key names."""
+    """One record. A value of None deletes the key."""
 
     key: OffsetCommitKey | GroupMetadataKey
     value: OffsetCommitValue | GroupMetadataValue | None
 
 
 class UnknownRecord(ValueError):
-    """A record of a kind or version that this node doesn't know, or one that isn't whole."""
+    """A record of a kind or version that this node doesn't know, or an incomplete one."""
 
 
 def partition_for(group_id: str, partitions: int) -> int:
-    """The partition of ``__consumer_offsets`` that has a group: by Java's hash of its id, as in Kafka."""
+    """The partition of ``__consumer_offsets`` that stores a group, chosen by Java's hash of its id, as in Kafka."""
     if len(group_id) > MAX_KEPT_LENGTH:
         return _partition_by_hash(group_id, partitions)
     return _partition_kept(group_id, partitions)
@@ -185,7 +185,7 @@ def encode_record(record: OffsetRecord, timestamp_ms: int, offset: int) -> Recor
 
 
 def decode_record(record: Record) -> OffsetRecord:
-    """What a record says. Raises UnknownRecord."""
+    """Decode a record. Raises UnknownRecord."""
     if record.key is None:
         raise UnknownRecord("a record without a key")
     try:
@@ -232,7 +232,7 @@ def group_record(group_id: str, value: GroupMetadataValue | None) -> OffsetRecor
 
 
 def committed_of(value: OffsetCommitValue) -> CommittedOffset:
-    """What a stored commit says."""
+    """Decode a stored commit."""
     return CommittedOffset(
         offset=value.offset,
         leader_epoch=value.leader_epoch,

@@ -1,4 +1,4 @@
-"""The topic ``__consumer_offsets``: made when it is first needed, appended to, and read at the start."""
+"""The topic ``__consumer_offsets``: created on first use, appended to, and read at startup."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ LOAD_BYTES = 1 << 16
 #: The longest wait between two reads, while an index is rebuilt or another node sends the records.
 LOAD_RETRY_S = 0.1
 
-#: What Kafka's coordinator makes of an append's error: clients look the coordinator up again, or ask again.
+#: How Kafka's coordinator translates append errors, so that clients retry or look up the coordinator again.
 UNAVAILABLE = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -81,7 +81,7 @@ class OffsetsLog:
 
     @property
     def topic(self) -> TopicImage | None:
-        """The topic as the image has it, if it has been made."""
+        """The topic in the image, if it exists."""
         return self._image.topics_by_name.get(OFFSETS_TOPIC)
 
     @property
@@ -96,7 +96,7 @@ class OffsetsLog:
 
     @property
     def led_indexes(self) -> set[int]:
-        """The partitions that this node leads, by the image."""
+        """The partitions that this node leads, according to the image."""
         partitions = [] if self.topic is None else self.topic.partitions
         return {index for index, image in enumerate(partitions) if image.open.leader == self._led.node_id}
 
@@ -106,12 +106,12 @@ class OffsetsLog:
         return None if topic is None else self._led.get(topic.id, index)
 
     def index_of(self, group_id: str) -> int:
-        """Which partition has a group; -1 where there is no topic."""
+        """The index of the partition that stores a group, or -1 if the topic doesn't exist."""
         topic = self.topic
         return -1 if topic is None else partition_for(group_id, len(topic.partitions))
 
     def partition_of(self, group_id: str) -> Partition:
-        """The partition that has a group. Raises NotCoordinator: clients then ask for the coordinator again."""
+        """The partition that stores a group. Raises NotCoordinator: clients then ask for the coordinator again."""
         topic = self._image.topics_by_name.get(OFFSETS_TOPIC)
         if topic is None:
             raise _no_topic()
@@ -122,7 +122,7 @@ class OffsetsLog:
         return partition
 
     def check_loaded(self, group_id: str) -> None:
-        """Raise CoordinatorLoadInProgress while the partition that has a group is being read. As `partition_of`."""
+        """Like `partition_of`, but also raises CoordinatorLoadInProgress while the partition is loading."""
         if self.partition_of(group_id).index in self.loading:
             raise CoordinatorLoadInProgress(f"the partition that stores group {group_id} is still loading")
 
@@ -134,7 +134,7 @@ class OffsetsLog:
         return topic.partitions[partition_for(group_id, len(topic.partitions))].open.leader
 
     async def make(self) -> None:
-        """Make the topic unless it is there. Raises CoordinatorNotAvailable."""
+        """Create the topic unless it exists. Raises CoordinatorNotAvailable."""
         async with self._making:
             if self.topic is not None:
                 return
@@ -164,9 +164,9 @@ class OffsetsLog:
     ) -> None:
         """Append records as one batch.
 
-        ``settled`` is told once the batch is acknowledged, or why it won't be, in the order of the batches in the log.
-        ``answered`` is told the same after it, or CoordinatorNotAvailable if that isn't known within
-        ``offsets.commit.timeout.ms``: clients don't wait longer. Both may be called before this returns.
+        ``settled`` is called with the acknowledgement or the error, in log order. ``answered`` is called next with the
+        same outcome, or with CoordinatorNotAvailable if that isn't known within ``offsets.commit.timeout.ms``: clients
+        don't wait longer. Both may be called before this returns.
         """
         now_ms = self._clock.now_ms()
         batch = encode_batch([encode_record(record, now_ms, offset) for offset, record in enumerate(records)])
@@ -193,7 +193,7 @@ class OffsetsLog:
                 appended(now)
 
     async def read(self, partition: Partition) -> AsyncIterator[OffsetRecord]:
-        """What a partition's records say now, in turns beside all other work. Raises KafkaStorageError."""
+        """Read a partition's current records, yielding to other work. Raises KafkaStorageError."""
         offset, end_offset = partition.log_start_offset, partition.high_watermark
         while offset < end_offset and not partition.is_gone:
             data = self._read_piece(partition, offset)
@@ -214,7 +214,7 @@ class OffsetsLog:
         if region is None:
             return None
         if not isinstance(region, FileRegion):
-            return region  # another node holds that segment still
+            return region  # another node still holds that segment
         handle = region.handle
         try:
             return partition.shared.files.pread(handle.fd, region.size, region.position)
@@ -253,7 +253,7 @@ class _Wait:
         self.has_answered = False
 
     def begin(self, until_s: float) -> None:
-        """Answer at this monotonic second if the disk takes longer."""
+        """Time out at this monotonic second if the sync hasn't finished."""
         self._bucket = self._deadlines.add(self, until_s, self._timed_out)
 
     def ended(self, error: KafkaError | None) -> None:
@@ -273,7 +273,7 @@ class _Wait:
 
 
 def coordinator_error(error: KafkaError) -> KafkaError:
-    """An append's error as clients of a coordinator know it."""
+    """Translate an append error into one that clients expect from a coordinator."""
     if error.code in UNAVAILABLE:
         return CoordinatorNotAvailable(str(error))
     if error.code in MOVED:

@@ -1,9 +1,8 @@
-"""A file for each request type, under Kafka's name for it: what it checks, what it answers, from top to bottom."""
+"""One file per request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response."""
 
 from __future__ import annotations
 
-#: The module that serves each API, by the API's key. It is imported when the first such request comes, so that a start
-#: pays for none of them.
+#: The module that serves each API, by the API's key. It is imported on the first request, to keep startup fast.
 HANDLER_MODULES: dict[int, str] = {
     0: f"{__name__}.produce",
     1: f"{__name__}.fetch",

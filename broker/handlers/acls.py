@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest, Descri
 #: Kafka's own words, which consoles show.
 NO_AUTHORIZER = "No Authorizer is configured."
 NOTHING_TO_DESCRIBE = "No Authorizer is configured on the broker"
-#: What no client may say of types and operations: it stands for what a newer one knows.
+#: Clients may not send this type or operation. It stands for values that only a newer version knows.
 UNKNOWN = 0
 
 
@@ -70,6 +70,6 @@ def _is_unknown_rule(rule: AclCreation) -> bool:
 
 
 def _refuse(context: Context) -> object:
-    """Close the connection, as Kafka does for what it can't read."""
+    """Close the connection, as Kafka does for a request that it can't parse."""
     context.connection.refuse(f"an ACL request with an unknown type or operation ({UNKNOWN})")
     return NO_ANSWER

@@ -1,4 +1,4 @@
-"""Where clients find the nodes of the cluster, and the leader of a partition that they asked another node for."""
+"""The node addresses and partition leaders that are advertised to clients."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NO_CONTROLLER = -1
 
 
 class NodeAddress(NamedTuple):
-    """A node as clients are told of it."""
+    """A node, as advertised to clients."""
 
     node_id: int
     host: str
@@ -25,7 +25,7 @@ class NodeAddress(NamedTuple):
 
 
 class Leader(NamedTuple):
-    """A partition's leader as clients are told of it."""
+    """A partition's leader, as advertised to clients."""
 
     node_id: int
     epoch: int
@@ -47,10 +47,10 @@ def node_addresses(context: Context) -> list[NodeAddress]:
 
 
 def address_of(node_id: int, context: Context) -> HostPort | None:
-    """Where this client reaches a node: at its listener of the same name as the one the client came in on.
+    """A node's address for this client, from the listener with the same name as the one that the client used.
 
-    A loopback address is told only to clients on this machine. Others, such as a client in another container, are told
-    where the node is on the network.
+    A loopback address is advertised only to clients on this machine. Others, such as a client in another container, get
+    the node's network address.
     """
     if node_id == context.node.me.node_id and not context.only_broker():
         return own_address(context)
@@ -62,10 +62,10 @@ def address_of(node_id: int, context: Context) -> HostPort | None:
 
 
 def controller_for_clients(context: Context, addresses: Sequence[NodeAddress]) -> int:
-    """The node to which a client should send what Kafka's controller does: this one, if clients can reach it.
+    """The node to advertise as the controller: this one, if clients can reach it.
 
-    Every node passes such requests on to the real controller. That one may have died a moment ago, and librdkafka
-    keeps to a dead controller for minutes, but this node has just answered. Kafka's brokers name any live broker.
+    Every node forwards controller requests to the real controller. That one may have died a moment ago, and librdkafka
+    sticks to a dead controller for minutes, but this node has just answered. Kafka's brokers name any live broker.
     """
     own_id = context.node.me.node_id
     if any(address.node_id == own_id for address in addresses):
@@ -83,7 +83,7 @@ def own_address(context: Context) -> HostPort:
 
 
 def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]:
-    """Where the client reaches these nodes, each once."""
+    """This client's addresses for these nodes, without duplicates."""
     wanted = set(node_ids)
     if only := context.only_broker():
         return [only] if any(map(context.node.image.is_live, wanted)) else []

@@ -18,7 +18,7 @@ from walrusmq.protocol.messages import incremental_alter_configs as single
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
 
-#: How long the metadata log may take: these requests name no time of their own.
+#: How long the metadata log may take: these requests have no timeout of their own.
 PROPOSAL_TIMEOUT_MS = 30_000
 
 
@@ -26,7 +26,7 @@ PROPOSAL_TIMEOUT_MS = 30_000
 async def incremental_alter_configs(
     request: single.IncrementalAlterConfigsRequest, context: Context
 ) -> single.IncrementalAlterConfigsResponse:
-    """Make single changes. Each resource is answered by itself: of its changes all are made, or none."""
+    """Apply individual changes. Each resource succeeds or fails as a whole, independently of the others."""
     wishes = [
         Wish(
             resource.resource_type,
@@ -48,7 +48,7 @@ async def incremental_alter_configs(
 
 @handles(whole.AlterConfigsRequest)
 async def alter_configs(request: whole.AlterConfigsRequest, context: Context) -> whole.AlterConfigsResponse:
-    """Replace all that was set on each resource by what is given."""
+    """Replace each resource's configs with the given ones."""
     wishes = [
         Wish(
             resource.resource_type,
@@ -67,7 +67,7 @@ async def alter_configs(request: whole.AlterConfigsRequest, context: Context) ->
 
 
 async def _answers(wishes: Sequence[Wish], validate_only: bool, context: Context) -> AsyncIterator[dict[str, Any]]:
-    """The fields of each resource's answer, which both requests give."""
+    """The per-resource response fields that both requests share."""
     outcomes = await _alter(wishes, validate_only, context)
     async for wish, error in context.turns.each(zip(wishes, outcomes, strict=True)):
         yield {
@@ -79,7 +79,7 @@ async def _answers(wishes: Sequence[Wish], validate_only: bool, context: Context
 
 
 async def _alter(wishes: Sequence[Wish], validate_only: bool, context: Context) -> list[KafkaError | None]:
-    """What became of each wish: None if it came true, or with ``validate_only`` would."""
+    """The error for each resource. None if it succeeded, or with ``validate_only`` would succeed."""
     node = context.node
     try:
         check_change_total(wishes)
@@ -114,7 +114,7 @@ def _fault(planner: ConfigPlanner, wish: Wish) -> KafkaError | None:
 
 
 async def _make_true(node: Services, planner: ConfigPlanner, wish: Wish) -> None:
-    """Make the changes to what stands there once those that came before are made. Raises a KafkaError."""
+    """Wait for earlier changes, then apply these on top of them. Raises a KafkaError."""
     async with node.proposer.config_lock(wish.resource_type, wish.resource_name):
         command = planner.plan(wish)
         if command.configs:

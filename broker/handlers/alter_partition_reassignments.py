@@ -1,6 +1,6 @@
 """AlterPartitionReassignments: partitions roll over to other nodes, which lead them from then on (KIP-455).
 
-Sealed segments stay where they are, so that a move takes moments: it is over when it is answered.
+Sealed segments stay where they are, so a move is quick. It is complete when the response is sent.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class _Move(NamedTuple):
 async def alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest, context: Context
 ) -> AlterPartitionReassignmentsResponse:
-    """Answer each partition by itself, once it is led where it should be."""
+    """Report each partition's result, once it has its new leader."""
     node = context.node
     until_s = asyncio.get_running_loop().time() + request.timeout_ms / 1000
     responses: dict[str, ReassignableTopicResponse] = {}
@@ -88,7 +88,7 @@ def _plan(
     *,
     to_next_node: bool,
 ) -> _Move | None:
-    """What is to be done, if anything.
+    """Plan the rollover, if one is needed.
 
     Raises UnknownTopicOrPartition, InvalidReplicaAssignment, NothingMoves.
     """

@@ -1,4 +1,4 @@
-"""ApiVersions: what this node offers, and whether it is the one that the client means (KIP-35, KIP-511, KIP-584)."""
+"""ApiVersions: list the supported APIs, and check that the client reached the right node (KIP-35, KIP-511, KIP-584)."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from walrusmq.protocol.messages.api_versions import (
     SupportedFeatureKey,
 )
 
-#: Kafka 4.4's: clients that look at it learn that topic ids, KIP-951 and the like are there. Other features of Kafka's
-#: (``group.version``, ``transaction.version`` …) aren't named, since clients choose their protocols by them.
+#: Kafka 4.4's value. It tells clients that topic ids, KIP-951 and so on are supported. Kafka's other features
+#: (``group.version``, ``transaction.version`` …) are left out, because clients use them to choose protocols.
 METADATA_VERSION = "metadata.version"
 LEAST_METADATA_LEVEL = 7
 METADATA_LEVEL = 33
@@ -28,7 +28,7 @@ FIRST_VERSION_WITH_SOFTWARE = 3
 FIRST_VERSION_WITH_EXPECTATIONS = 5
 UNCHECKED_NODE = -1
 
-#: What Kafka takes as the name or version of a client's software (KIP-511).
+#: What Kafka accepts as the name or version of a client's software (KIP-511).
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
 
 
@@ -37,7 +37,7 @@ def _offered(api_key: int) -> ApiVersion:
     return ApiVersion(api_key=api_key, min_version=api.advertised_min_version, max_version=api.max_version)
 
 
-#: All that has a handler, and nothing else.
+#: Exactly the APIs that have a handler.
 OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
 _SUPPORTED_FEATURES = [
     SupportedFeatureKey(name=METADATA_VERSION, min_version=LEAST_METADATA_LEVEL, max_version=METADATA_LEVEL)
@@ -49,7 +49,7 @@ _FINALIZED_FEATURES = [
 
 @handles(ApiVersionsRequest)
 def api_versions(request: ApiVersionsRequest, context: Context) -> ApiVersionsResponse | EncodedResponse:
-    """Name each API with its versions; refuse odd software names, and clients that mean another cluster or node."""
+    """List each API's versions. Refuse invalid software names, and clients that expect another cluster or node."""
     if context.api_version >= FIRST_VERSION_WITH_SOFTWARE:
         name, version = request.client_software_name, request.client_software_version
         if not _SOFTWARE.fullmatch(name) or not _SOFTWARE.fullmatch(version):
@@ -63,7 +63,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> ApiVersionsRe
 
 
 def _encoded(context: Context) -> EncodedResponse:
-    """The answer to every client that asks in this version, until the image moves on."""
+    """The encoded response for this version, cached until the image changes."""
     response = ApiVersionsResponse(
         api_keys=OFFERED,
         supported_features=_SUPPORTED_FEATURES,
@@ -74,7 +74,7 @@ def _encoded(context: Context) -> EncodedResponse:
 
 
 def _unmet_expectation(request: ApiVersionsRequest, context: Context) -> ErrorCode:
-    """A client that knows where it believes itself to be says both, cluster and node (KIP-1242)."""
+    """Check the cluster and node that the client expects. It must give both or neither (KIP-1242)."""
     if request.cluster_id is None and request.node_id == UNCHECKED_NODE:
         return ErrorCode.NONE
     if request.cluster_id is None or request.node_id == UNCHECKED_NODE:

@@ -1,4 +1,4 @@
-"""What clients may do, as Kafka without an authorizer says it: everything that there is to do (KIP-430)."""
+"""The authorized operations: all of them, as in Kafka without an authorizer (KIP-430)."""
 
 from __future__ import annotations
 

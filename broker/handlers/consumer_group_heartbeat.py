@@ -1,6 +1,6 @@
-"""ConsumerGroupHeartbeat: refuse members of the new group protocol (KIP-848), which isn't there yet.
+"""ConsumerGroupHeartbeat: refuse members of the new group protocol (KIP-848), which isn't supported yet.
 
-The answer is that of a Kafka whose ``group.version`` is 0. Without one librdkafka waits for ever and says nothing.
+The answer is that of a Kafka whose ``group.version`` is 0. Without a response, librdkafka silently waits forever.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a handler is told about the request besides its content, and what of the node it may use."""
+"""A request's context, and the node services that handlers may use."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, kw_only=True)
 class Services:
-    """What handlers use of the node. They can't start or stop any of it."""
+    """The parts of the node that handlers use. Handlers can't start or stop them."""
 
     me: Identity
     settings: Settings
@@ -50,7 +50,7 @@ class Services:
     cluster: Cluster
     requested_rollovers: RequestedRollovers
     groups: Callable[[], GroupCoordinator]
-    """Loads and starts what looks after consumer groups when it is first asked for."""
+    """Returns the group coordinator, starting it on first use."""
 
     turns: Turns = field(default_factory=Turns)
     shared_work: SharedWork = field(default_factory=SharedWork)
@@ -58,7 +58,7 @@ class Services:
     fetch_sessions: FetchSessions = field(init=False)
     waiting_fetches: set[Fetch] = field(default_factory=set)
     takes_no_waits: bool = False
-    """The node is stopping: whoever would wait for records is answered at once."""
+    """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)
     encoded_answers: ImageCache[EncodedResponse] = field(init=False)
 
@@ -68,7 +68,7 @@ class Services:
         self.encoded_answers = ImageCache(self.image, MAX_ENCODED_ANSWERS)
 
     def end_waits(self) -> None:
-        """Answer every Fetch that waits for records with what there is, and let none wait from now on."""
+        """Answer all waiting fetches with the available records, and stop new ones from waiting."""
         self.takes_no_waits = True
         for fetch in list(self.waiting_fetches):
             fetch.end()
@@ -83,11 +83,11 @@ class Context:
     api_version: int
     client_id: str | None
     prepared: dict[Any, Any] = field(default_factory=dict)
-    """What a handler keeps for the next request of this connection in this version; bounded by the handler."""
+    """A handler's cache for this connection and version. The handler must limit its size."""
 
     @property
     def turns(self) -> Turns:
-        """How a handler goes through what a long request names."""
+        """Lets a handler process a large request without blocking the event loop."""
         return self.node.turns
 
     def only_broker(self) -> NodeAddress | None:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 @handles(CreatePartitionsRequest)
 async def create_partitions(request: CreatePartitionsRequest, context: Context) -> CreatePartitionsResponse:
-    """Answer each topic by itself: one that can't grow doesn't keep the others back.
+    """Handle each topic independently, so that one failure doesn't affect the others.
 
     An answer without error means that the new partitions can be produced to and fetched from at once.
     """
@@ -64,9 +64,9 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
 
 
 async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[str, CreatePartitions | KafkaError]:
-    """By name, the command or the error that says why there is none.
+    """The command or the error for each topic, by name.
 
-    Raises PolicyViolation if the request asks for more partitions than may be created at once: then none is.
+    Raises PolicyViolation if the request asks for more partitions than may be created at once. None are created then.
     """
     planned: dict[str, CreatePartitions | KafkaError] = {}
     left = MAX_PARTITIONS_PER_REQUEST
@@ -84,8 +84,8 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
 def _grown(wanted: CreatePartitionsTopic, image: ClusterImage, limit: int) -> CreatePartitions:
     """The command that lets a topic grow by at most ``limit`` partitions.
 
-    Raises UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment or PolicyViolation; of several faults,
-    the one that Kafka names first.
+    Raises UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment or PolicyViolation, in the order in
+    which Kafka checks them.
     """
     topic = image.topics_by_name.get(wanted.name)
     if topic is None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @handles(CreateTopicsRequest)
 async def create_topics(request: CreateTopicsRequest, context: Context) -> CreateTopicsResponse:
-    """Answer each topic by itself: one that can't be created doesn't keep the others back.
+    """Handle each topic independently, so that one failure doesn't affect the others.
 
     An answer without error means that the topic can be produced to and fetched from at once.
     """
@@ -58,7 +58,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
 async def _plan(
     request: CreateTopicsRequest, counts: Counter[str], context: Context
 ) -> dict[str, CreateTopic | KafkaError]:
-    """By name, in the request's order, the command or the error that says why there is none."""
+    """The command or the error for each topic, by name and in request order."""
     planner = TopicPlanner(context.node.image, context.node.settings)
     planned: dict[str, CreateTopic | KafkaError] = {}
     async for topic in context.turns.each(request.topics):
@@ -72,7 +72,7 @@ async def _plan(
 
 
 def _check_whole(request: CreateTopicsRequest, counts: Counter[str], node: Services) -> None:
-    """Raise what is wrong with the request as a whole; topics that are refused for their names don't count."""
+    """Validate the request as a whole, ignoring topics whose names were refused."""
     creatable = [topic for topic in request.topics if counts[topic.name] == 1 and topic.name != METADATA_LOG_NAME]
     if creatable and request.timeout_ms <= 0:
         raise RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was created")
@@ -84,7 +84,7 @@ def _failed(name: str, error: KafkaError) -> CreatableTopicResult:
 
 
 def _created(command: CreateTopic, shown: ShownConfigs) -> CreatableTopicResult:
-    """What the topic is, or would be, like: Kafka gives the id that it made up even for ``validate_only``."""
+    """Describe the new topic. Like Kafka, this includes a generated id even for ``validate_only``."""
     return CreatableTopicResult(
         name=command.name,
         topic_id=command.topic_id,
@@ -96,9 +96,9 @@ def _created(command: CreateTopic, shown: ShownConfigs) -> CreatableTopicResult:
 
 
 class ShownConfigs:
-    """The configs of new topics as the answer shows them: made once for all topics that have the same.
+    """The configs in the response. Topics with the same configs share one list.
 
-    What was asked for is shown as it was written, as in Kafka, and not as it is read.
+    As in Kafka, values are returned as the client wrote them, not as they were parsed.
     """
 
     __slots__ = ("_by_own", "_node")

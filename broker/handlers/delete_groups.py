@@ -10,7 +10,7 @@ from walrusmq.protocol.messages.delete_groups import DeletableGroupResult, Delet
 
 @handles(DeleteGroupsRequest)
 async def delete_groups(request: DeleteGroupsRequest, context: Context) -> DeleteGroupsResponse:
-    """Answer each group by itself; one that is named twice is deleted once."""
+    """Handle each group independently. A duplicate is deleted once."""
     results = []
     async for group_id in context.turns.each(dict.fromkeys(request.groups_names)):
         result = DeletableGroupResult(group_id=group_id)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.segments.partition import Partition
 
-#: Stands for the high watermark: all that consumers can see goes.
+#: Stands for the high watermark: delete everything that consumers can see.
 ALL = -1
 NO_OFFSET = -1
 #: Kafka waits for followers only, so there a timeout of 0 suffices; here the metadata log takes a moment.
@@ -40,9 +40,9 @@ class _Move(NamedTuple):
 
 @handles(DeleteRecordsRequest)
 async def delete_records(request: DeleteRecordsRequest, context: Context) -> DeleteRecordsResponse:
-    """Answer each partition by itself, once the metadata log has recorded where it begins."""
+    """Report each partition's result, once the metadata log has recorded its new start offset."""
     node = context.node
-    # of a partition that is given twice the last offset counts, as in Kafka
+    # for a duplicate partition, the last offset wins, as in Kafka
     wanted: dict[str, dict[int, int]] = {}
     async for topic in context.turns.each(request.topics):
         offsets = wanted.setdefault(topic.name, {})
@@ -73,7 +73,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
 
 
 def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
-    """Where a partition is to begin.
+    """The partition's new start offset.
 
     Raises what `led_partition` raises, InvalidTopic, PolicyViolation or OffsetOutOfRange.
     """
@@ -90,9 +90,9 @@ def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
 
 
 async def _move(node: Services, move: _Move) -> int:
-    """Let a partition begin at an offset, unless it begins later already; returns where it begins.
+    """Advance a partition's start offset, unless it is already later. Returns the start offset.
 
-    Raises a KafkaError that a failed sync or the metadata log gives.
+    Raises a KafkaError if a sync or the metadata log fails.
     """
     partition, offset = move
     if offset > partition.log_start_offset:
@@ -103,9 +103,9 @@ async def _move(node: Services, move: _Move) -> int:
 
 
 async def _make_durable(partition: Partition, offset: int) -> None:
-    """Sync what is to be deleted: a log that loses its end by a failed sync mustn't end before its own start.
+    """Sync the records first, so that a failed sync can't truncate the log to before its start offset.
 
-    What is then appended would get offsets that count as deleted. Without syncs there is none that could fail.
+    New records would then get offsets that count as deleted. This can't happen if syncs are turned off.
     """
     log = partition.log
     if offset <= log.synced_offset or partition.config.effective_durability is Durability.NEVER:

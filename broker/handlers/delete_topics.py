@@ -34,13 +34,13 @@ FIRST_VERSION_WITH_IDS = 6
 
 @handles(DeleteTopicsRequest)
 async def delete_topics(request: DeleteTopicsRequest, context: Context) -> DeleteTopicsResponse:
-    """Answer each topic by itself: one that can't be deleted doesn't keep the others back."""
+    """Handle each topic independently, so that one failure doesn't affect the others."""
     if context.api_version >= FIRST_VERSION_WITH_IDS:
         wanted = request.topics
     else:
         wanted = [DeleteTopicState(name=name) for name in request.topic_names]
     results = [result async for result in context.turns.each(_plan(wanted, context.node.image))]
-    # what contradicts itself is refused before anything could take time, in Kafka too
+    # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
         states = context.turns.each(wanted)

@@ -1,4 +1,4 @@
-"""DescribeClientQuotas: there are no quotas, so every filter that makes sense finds none (KIP-546)."""
+"""DescribeClientQuotas: there are no quotas, so every valid filter finds none (KIP-546)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ENTITY_TYPES = frozenset(("user", "client-id", IP))
 
 
 class MatchType(IntEnum):
-    """What a filter wants of an entity's name."""
+    """How a filter matches an entity's name."""
 
     EXACT = 0
     DEFAULT = 1
@@ -29,7 +29,7 @@ class MatchType(IntEnum):
 async def describe_client_quotas(
     request: DescribeClientQuotasRequest, context: Context
 ) -> DescribeClientQuotasResponse:
-    """Refuse what Kafka refuses; else there is nothing to tell."""
+    """Validate the filter as Kafka does, and return no quotas."""
     try:
         await _check(request.components, context)
     except KafkaError as error:

@@ -21,10 +21,10 @@ CONTROLLERS = 2
 
 @handles(DescribeClusterRequest)
 def describe_cluster(request: DescribeClusterRequest, context: Context) -> Any:
-    """Describe the nodes as brokers; none of them serves clients as a controller, which Kafka's can.
+    """Describe the nodes as brokers. Unlike in Kafka, there are no controller endpoints for clients.
 
-    Details, which only our own tools ask for, name the real controller and take other nodes' answers: then the
-    response is a coroutine's.
+    Only our own tools ask for details. These name the real controller and need requests to other nodes, so the handler
+    then returns a coroutine.
     """
     response = _described(request, context)
     if request.include_details and not response.error_code:
@@ -61,7 +61,7 @@ def _described(request: DescribeClusterRequest, context: Context) -> DescribeClu
 
 
 def _fenced(context: Context) -> list[DescribeClusterBroker]:
-    """The nodes that aren't live, as Kafka tells of brokers that are fenced (KIP-1073)."""
+    """The nodes that aren't live, reported as fenced brokers (KIP-1073)."""
     fenced = []
     for node in context.node.image.nodes.values():
         address = address_of(node.id, context)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 @handles(DescribeConfigsRequest)
 async def describe_configs(request: DescribeConfigsRequest, context: Context) -> DescribeConfigsResponse:
-    """Answer each resource by itself; one that can't be described doesn't keep the others back."""
+    """Handle each resource independently, so that one failure doesn't affect the others."""
     size = AnswerSize()
     resources = context.turns.each(request.resources)
     return DescribeConfigsResponse(results=[_result(resource, request, context, size) async for resource in resources])
@@ -52,7 +52,7 @@ def _result(
 
 
 def _bytes_of(config: DescribeConfigsResourceResult) -> int:
-    """About how much a config adds to an answer."""
+    """A config's approximate size in the response."""
     texts = len(config.name) + len(config.value or "") + len(config.documentation or "")
     return texts + sum(len(synonym.name) + len(synonym.value or "") for synonym in config.synonyms)
 

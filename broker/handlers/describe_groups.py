@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.describe_groups import (
     DescribeGroupsResponse,
 )
 
-#: Before it a group that doesn't exist is shown as a dead one, without an error.
+#: Before this version, an unknown group is reported as dead, without an error.
 FIRST_VERSION_THAT_MISSES_GROUPS = 6
 
 
@@ -44,7 +44,7 @@ def _describe(group_id: str, context: Context, size: AnswerSize) -> DescribedGro
 
 
 def _bytes_of(member: DescribedGroupMember) -> int:
-    """About how much a member adds to an answer."""
+    """A member's approximate size in the response."""
     texts = len(member.member_id) + len(member.group_instance_id or "") + len(member.client_id)
     return texts + len(member.member_metadata) + len(member.member_assignment)
 

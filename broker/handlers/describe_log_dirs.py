@@ -1,4 +1,4 @@
-"""DescribeLogDirs: how much of the node's disk each partition takes, and what is left of it (KIP-113, KIP-827)."""
+"""DescribeLogDirs: each partition's disk usage, and the free space (KIP-113, KIP-827)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.log_dirs")
 
 @handles(DescribeLogDirsRequest)
 async def describe_log_dirs(request: DescribeLogDirsRequest, context: Context) -> DescribeLogDirsResponse:
-    """There is one directory. Each node tells what it holds: tools add that up over all nodes."""
+    """Report this node's only directory. Tools add up the results of all nodes."""
     node = context.node
     result = DescribeLogDirsResult(log_dir=node.store.folder)
     try:
@@ -44,7 +44,7 @@ def _disk(node: Services) -> tuple[int, int]:
 
 
 async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str, Iterable[int]]:
-    """The partitions that are asked for, each once."""
+    """The requested partitions, without duplicates."""
     if request.topics is None:
         return {topic.name: range(len(topic.partitions)) for topic in context.node.image.topics.values()}
     found: dict[str, dict[int, None]] = {}
@@ -54,7 +54,7 @@ async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str
 
 
 async def _sizes(wanted: dict[str, Iterable[int]], context: Context) -> list[DescribeLogDirsTopic]:
-    """The topics with those of their partitions that this node leads or holds a segment of."""
+    """By topic, the partitions that this node leads or holds a segment of."""
     node = context.node
     topics = []
     async for name, indexes in context.turns.each(wanted.items()):

@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 #: Producers in one answer, about 5 MB: a request can name a partition with thousands of them any number of times.
 MAX_DESCRIBED_PRODUCERS = 100_000
-#: There are no transactions, so no coordinator has written an end of one.
+#: There are no transactions, so no coordinator has written a transaction marker.
 NO_EPOCH_OF_A_COORDINATOR = -1
 
 
 @handles(DescribeProducersRequest)
 async def describe_producers(request: DescribeProducersRequest, context: Context) -> DescribeProducersResponse:
-    """Answer each partition in the request's order, also one that is asked for twice."""
+    """Answer each partition in the request's order, including duplicates."""
     topics: list[TopicResponse] = []
     left = MAX_DESCRIBED_PRODUCERS
     async for topic in context.turns.each(request.topics):

@@ -1,4 +1,4 @@
-"""DescribeQuorum: who keeps the cluster's metadata, and how far each is (KIP-595, KIP-836, KIP-853)."""
+"""DescribeQuorum: the members of the metadata log, and their positions in it (KIP-595, KIP-836, KIP-853)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NOT_HOSTED = "This server does not host this topic-partition."
 
 @handles(DescribeQuorumRequest)
 async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> DescribeQuorumResponse:
-    """The metadata log alone is answered for, and only where nothing else is asked for with it, as in Kafka."""
+    """Describe the metadata log. As in Kafka, the request must ask for nothing else."""
     wanted = [(topic.topic_name, each.partition_index) for topic in request.topics for each in topic.partitions]
     is_metadata = wanted == [(METADATA_LOG_NAME, METADATA_PARTITION)] and len(request.topics) == 1
     response = DescribeQuorumResponse(error_message="")
@@ -47,7 +47,7 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
 
 
 def _node(member: Member, context: Context) -> Voter:
-    """A member and where others reach it; one that is alone need not be reached."""
+    """A member and its address. A single node needs no address."""
     if context.node.proposer.log.is_alone:
         return Voter(node_id=member.node_id)
     return Voter(

@@ -23,9 +23,9 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 
-#: Partitions of one page at most, whatever a client asks for: Kafka's default of max.request.partition.size.limit.
+#: The limit on partitions per page, whatever a client asks for: Kafka's default of max.request.partition.size.limit.
 MAX_PAGE_PARTITIONS = 2000
-#: Segments of one page: some megabytes.
+#: The limit on segments per page: a few megabytes.
 MAX_PAGE_SEGMENTS = 100_000
 
 
@@ -58,12 +58,12 @@ async def describe_topic_partitions(
 
 
 def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> ErrorCode:
-    """The error for all named topics; where all topics are asked for none is named, so that the answer is empty."""
+    """Fail every listed topic. A request for all topics lists none, so its response is empty."""
     cursor = request.cursor
     if cursor is not None and cursor.partition_index < 0:
         return ErrorCode.INVALID_REQUEST
     if "" in names:
-        # Kafka fails inside on an empty name, and that is the code which clients know.
+        # An empty name causes an internal error in Kafka, so clients expect this code.
         return ErrorCode.UNKNOWN_SERVER_ERROR
     if cursor is not None and request.topics and cursor.topic_name not in names:
         return ErrorCode.INVALID_REQUEST
@@ -96,7 +96,7 @@ async def _page(
 
 
 async def _add_segments(response: DescribeTopicPartitionsResponse, context: Context) -> None:
-    """Name the segments of each partition; those of the last ones are left out where there are too many in all."""
+    """List each partition's segments. Once the limit is reached, the remaining partitions get none."""
     left = MAX_PAGE_SEGMENTS
     for topic in response.topics:
         known = context.node.image.topics.get(topic.topic_id)

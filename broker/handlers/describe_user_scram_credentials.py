@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials: nobody has any, and each user who is asked for is unknown (KIP-554)."""
+"""DescribeUserScramCredentials: there are no credentials, so every user is unknown (KIP-554)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.describe_user_scram_credentials import (
 async def describe_user_scram_credentials(
     request: DescribeUserScramCredentialsRequest, context: Context
 ) -> DescribeUserScramCredentialsResponse:
-    """No users, or null, means all who have credentials: none."""
+    """An empty or null list asks for all users with credentials, so the result is empty."""
     counts = Counter(user.name for user in request.users or ())
     users = context.turns.each(counts.items())
     return DescribeUserScramCredentialsResponse(

@@ -42,11 +42,11 @@ if TYPE_CHECKING:
 
 #: The first version that names topics by id (KIP-516).
 FIRST_VERSION_WITH_IDS = 13
-#: The first version that tells where the leader is (KIP-951).
+#: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 16
 TELLS_LEADER = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 READ_COMMITTED = 1
-#: A waiting fetch is answered after this at the latest, whatever a client asks for.
+#: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
 #: A fetch of more partitions is looked at in turns.
 SHORT_PARTITIONS = 200
@@ -60,19 +60,19 @@ Wishes = tuple[list[WantedPartition], Session | None, bool]
 
 @dataclass(slots=True)
 class _Watched:
-    """A partition that a fetch waits for, and how much there is to read of it."""
+    """A partition that a fetch waits for, and how much data it has available."""
 
     wanted: WantedPartition
     log: OpenLog
     position: int
-    """Where that begins, if it is in this log."""
+    """Where that data starts, if it is in this log."""
     size: int
 
 
 class Fetch:
-    """One fetch on its way: looked at when it comes, and again when there is enough to read or its time is up.
+    """A fetch in progress. It reads on arrival, and again when enough data is available or it times out.
 
-    While it waits, an append costs next to nothing: it is told which partition has more, and counts.
+    While it waits, an append costs next to nothing: the fetch only updates that partition's byte count.
     """
 
     __slots__ = (
@@ -114,7 +114,7 @@ class Fetch:
         self._is_long = len(wanted) > SHORT_PARTITIONS
 
     def begin(self, max_wait_ms: int) -> FetchResponse | Deferred | Coroutine[Any, Any, FetchResponse]:
-        """The response if there is enough to answer, else one that comes later."""
+        """Return the response if enough data is available, or else a deferred one."""
         if self._is_long:
             return self._answer_in_turns(max_wait_ms)
         for _ in self._read():
@@ -145,7 +145,7 @@ class Fetch:
         return self._response
 
     def end(self) -> None:
-        """Answer with what there is, unless that has happened."""
+        """Respond with the available data, unless that has already happened."""
         if self._is_long:
             self._deferred.resolve(None)  # the answer is made in turns
         elif not self._deferred.is_done:
@@ -157,7 +157,7 @@ class Fetch:
         return is_willing and bool(self._wanted) and not self._context.node.takes_no_waits
 
     def _wait(self, max_wait_ms: int) -> Deferred:
-        """Begin to wait; what was found is let go of, and only its size counts."""
+        """Start waiting. Release the data found so far, and keep only its size."""
         self._deferred = Deferred()
         self._watched: dict[Partition, _Watched] = {}
         self._is_woken = False
@@ -190,13 +190,13 @@ class Fetch:
             yield
 
     def _woken(self, partition: Partition) -> None:
-        """There is more to read of a partition, or it is gone. An append calls this: it only counts."""
+        """Called when a partition has more data or is gone. This runs on the append path, so it only counts."""
         if not self._is_woken and self._has_enough_with(partition):
             self._is_woken = True
             self._context.turns.soon(self._look_again)
 
     def _has_enough_with(self, partition: Partition) -> bool:
-        """Whether what has come since is enough, as positions tell without reading."""
+        """Whether enough data has arrived, judging by file positions alone."""
         watched, log = self._watched[partition], partition.log
         if self._min_bytes <= 1 or partition.is_gone or log is not watched.log:
             return True
@@ -231,7 +231,7 @@ class Fetch:
             self._deferred.resolve(None)
 
     def _stop_waiting(self) -> None:
-        """Leave nothing behind: there is an answer, or the client has left."""
+        """Clean up after responding, or after the client has disconnected."""
         at_once(self._unwatch())
         self._timer.cancel()
         self._context.node.waiting_fetches.discard(self)
@@ -247,11 +247,11 @@ class Fetch:
     def _read(self) -> Steps[None]:
         """Read every wanted partition, and see whether that is enough to answer.
 
-        Those of a session that have nothing new are left out: a consumer may have thousands of them.
+        In a session, unchanged partitions are left out: a consumer may have thousands of them.
         """
         found: list[tuple[WantedPartition, PartitionData]] = []
         self._found = found
-        self._left = self._max_bytes  # what may still be read
+        self._left = self._max_bytes  # the remaining byte budget
         self._is_enough = False
         may_skip = self._session is not None and not self._session_is_new and not self._is_replica
         for wanted in self._wanted:
@@ -282,9 +282,9 @@ class Fetch:
             self._is_enough = True
 
     def _read_partition(self, partition: Partition, wanted: WantedPartition, data: PartitionData, left: int) -> bool:
-        """Read one partition into ``data``; says whether there is more of it than fitted: then nothing is waited for.
+        """Read one partition into ``data``. Returns True if it had more than fits, so the fetch needn't wait.
 
-        In Kafka a limit counts as reached too although whole batches rarely fill it, and so does a segment's end.
+        Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
         """
         minimum_one = left == self._max_bytes  # nothing has been found yet
         partition.check_leader_epoch(wanted.current_leader_epoch)
@@ -352,7 +352,7 @@ class Fetch:
             ]
 
     def _watch_progress(self, wanted: WantedPartition) -> None:
-        """Look at what the consumer is sent, if it was sent the same before."""
+        """Check the records if the consumer keeps fetching the same ones."""
         progress = self._context.prepared.get(FetchProgress)
         if progress is None:
             progress = self._context.prepared[FetchProgress] = FetchProgress()
@@ -366,7 +366,7 @@ class Fetch:
 
 
 def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:
-    """Whether a session's client stands at the partition's end and knows all else that could be told of it."""
+    """Whether a session's client is at the end of the partition, and has its latest state."""
     return (
         wanted.fetch_offset == partition.high_watermark == wanted.told_high_watermark
         and partition.log_start_offset == wanted.told_log_start_offset
@@ -376,7 +376,7 @@ def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:
 
 
 def release(found: list[tuple[WantedPartition, PartitionData]]) -> None:
-    """Let go of the file regions of an answer that won't be sent."""
+    """Release the file regions of a response that won't be sent."""
     release_parts(data.records for _, data in found)
 
 
@@ -415,7 +415,7 @@ def wishes_of(request: FetchRequest, context: Context) -> Steps[Wishes]:
     for topic in request.topics:
         key = topic.topic_id if uses_topic_ids else topic.topic
         for each in topic.partitions:
-            # of a partition that is named again the last wish counts, as in Kafka
+            # for a duplicate partition, the last entry wins, as in Kafka
             named[key, each.partition] = WantedPartition(
                 key,
                 each.partition,

@@ -1,12 +1,12 @@
-"""Which consumers get no further: they are sent records from the same offset again and again."""
+"""Detects stuck consumers, which fetch the same offset again and again."""
 
 from __future__ import annotations
 
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey
 
-#: So often must an offset be asked for again in a row. Once may be a consumer that dropped what it had buffered.
+#: How many repeats in a row count as stuck. One repeat may just be a consumer that dropped its buffer.
 REPEATS = 2
-#: Partitions that are watched for one connection. Past it, it begins anew.
+#: The limit on tracked partitions per connection. Beyond it, tracking starts over.
 MAX_WATCHED_PARTITIONS = 1000
 
 
@@ -20,7 +20,7 @@ class FetchProgress:
         self._repeats: dict[PartitionKey, int] = {}
 
     def is_stuck(self, key: PartitionKey, offset: int) -> bool:
-        """Note that records from ``offset`` on are sent, and say whether it's time to look at what is wrong there."""
+        """Record a fetch from ``offset``, and return whether the records there should be checked."""
         offsets, repeats = self._offsets, self._repeats
         if offsets.get(key) != offset:
             if len(offsets) >= MAX_WATCHED_PARTITIONS:

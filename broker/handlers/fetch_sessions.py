@@ -18,7 +18,7 @@ FINAL_EPOCH = -1
 INITIAL_EPOCH = 0
 MAX_EPOCH = 2**31 - 1
 NO_SESSION = 0
-#: A session that was not used for so long makes room for a new one.
+#: A session that has been idle this long can be evicted for a new one.
 EVICT_AFTER_S = 120.0
 #: Partitions in all sessions together: a larger fetch works, without a session.
 MAX_CACHED_PARTITIONS = 500_000
@@ -30,7 +30,7 @@ PartitionKey = tuple[TopicKey, int]
 
 @dataclass(slots=True)
 class WantedPartition:
-    """What a client wants of one partition, and what it was last told of it."""
+    """A client's fetch parameters for one partition, and the state that it was last sent."""
 
     topic: TopicKey
     index: int
@@ -75,14 +75,14 @@ class Session:
 
 
 def has_illegal_name(wanted: Iterable[PartitionKey]) -> bool:
-    """Whether a topic's name is longer than any topic's: a session would keep up to 32 KB of it."""
+    """Whether a topic name is too long to be valid. A session would otherwise keep up to 32 KB for it."""
     return any(len(topic) > MAX_NAME_LENGTH for topic in {topic for topic, _ in wanted})
 
 
 class FetchSessions:
     """All sessions of a node, bounded in number and partitions.
 
-    Without room, whoever has most makes room for somebody who has less: a client whose session is gone begins anew.
+    When the cache is full, the largest owner makes room for smaller ones. An evicted client starts a new session.
     """
 
     __slots__ = ("_held", "_max_sessions", "_partitions", "_random", "_sessions")
@@ -123,7 +123,7 @@ class FetchSessions:
         uses_topic_ids: bool,
         now_s: float,
     ) -> Session | None:
-        """Take an incremental request; returns None if it left the session without partitions, which ends it.
+        """Apply an incremental request; returns None if it left the session without partitions, which ends it.
 
         Raises FetchSessionIdNotFound, InvalidFetchSessionEpoch, FetchSessionTopicIdError.
         """
@@ -138,7 +138,7 @@ class FetchSessions:
             raise FetchSessionTopicIdError(f"fetch session {session_id} can't mix topic names and topic ids")
         self._change(session, changed, forgotten)
         if self._partitions > MAX_CACHED_PARTITIONS or has_illegal_name(changed):
-            self.close(session_id)  # the client is to begin anew, with a full fetch
+            self.close(session_id)  # the client must start over with a full fetch
             raise FetchSessionIdNotFound(f"fetch session {session_id} has grown too large")
         if not session.partitions:
             self.close(session_id)
@@ -149,7 +149,7 @@ class FetchSessions:
         return session
 
     def close(self, session_id: int) -> None:
-        """End a session; one that isn't there is no error."""
+        """Close a session, if it exists."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
             self._partitions -= len(session.partitions)

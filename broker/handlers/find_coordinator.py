@@ -19,14 +19,14 @@ FIRST_VERSION_WITH_SEVERAL = 4
 GROUP = 0
 TRANSACTION = 1
 NOBODY = -1
-#: librdkafka asks in this version. It gives up and shows the text only if the error is one of authorization. After any
-#: other it asks again until it times out, and never says why.
+#: librdkafka uses this version. It gives up and shows the text only for an authorization error. After any other error
+#: it retries until it times out, and never says why.
 LIBRDKAFKAS_VERSION = 2
 
 
 @handles(FindCoordinatorRequest)
 async def find_coordinator(request: FindCoordinatorRequest, context: Context) -> FindCoordinatorResponse:
-    """Answer each key; the topic in which coordinators keep their state is made for the first one."""
+    """Answer each key. The first request creates the offsets topic."""
     if context.api_version >= FIRST_VERSION_WITH_SEVERAL:
         keys = context.turns.each(request.coordinator_keys)
         return FindCoordinatorResponse(coordinators=[await _find(key, request.key_type, context) async for key in keys])

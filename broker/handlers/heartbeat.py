@@ -11,7 +11,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, ErrorCode, KafkaError
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 
-#: Key and version stand before the correlation id, the only thing that is new in each heartbeat of a generation.
+#: The key and version precede the correlation id, the only field that changes within a generation.
 CORRELATION_ID_AT = 4
 CORRELATION_ID_END = 8
 #: A longer heartbeat is decoded each time: a connection would hold 200 KB for the longest one.
@@ -21,7 +21,7 @@ _CORRELATION_ID = struct.Struct(">i")
 
 @handles(HeartbeatRequest)
 def heartbeat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse:
-    """Prolong the session, or say what the member must do instead."""
+    """Extend the session, or say what the member must do instead."""
     return HeartbeatResponse(error_code=_beat(request, context))
 
 
@@ -33,7 +33,7 @@ def _beat(request: HeartbeatRequest, context: Context) -> ErrorCode:
             return ErrorCode.UNKNOWN_MEMBER_ID
         group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, coordinator.now_ms())
     except CoordinatorLoadInProgress:
-        # as Kafka: whether the member is one will show, and its session begins anew then
+        # as in Kafka: membership is checked after loading, when the session restarts
         return ErrorCode.NONE
     except KafkaError as error:
         return error.code
@@ -42,16 +42,16 @@ def _beat(request: HeartbeatRequest, context: Context) -> ErrorCode:
 
 
 class RepeatedHeartbeat:
-    """What one connection sends again and again: read once, and answered with bytes that are ready.
+    """A connection's recurring heartbeat. It is decoded once, and answered with precomputed bytes.
 
-    A node with thousands of members gets little else.
+    On a node with thousands of members, most requests are heartbeats.
     """
 
     __slots__ = ("_accepted", "_context", "_end", "_request", "_size", "_start", "correlation_id", "route")
 
     def __init__(self, request: HeartbeatRequest, frame: memoryview, context: Context, route: Route) -> None:
         self.route = route
-        #: Of the request that was served last.
+        #: From the last request served.
         self.correlation_id = 0
         self._request = request
         self._context = context
@@ -75,5 +75,5 @@ class RepeatedHeartbeat:
 def repeated_heartbeat(
     request: HeartbeatRequest, frame: memoryview, context: Context, route: Route
 ) -> RepeatedHeartbeat | None:
-    """Every heartbeat may come again."""
+    """Create the fast path for repeats of this heartbeat."""
     return RepeatedHeartbeat(request, frame, context, route) if len(frame) <= MAX_REMEMBERED_BYTES else None

@@ -1,4 +1,4 @@
-"""What handlers make of the cluster image and many clients ask for: kept for as long as the image stays as it is."""
+"""Caches values that handlers derive from the cluster image, until the image changes."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ if TYPE_CHECKING:
 
 Value = TypeVar("Value")
 
-#: Whole answers that a node keeps: clients of a kind ask in one version, and an answer about 10,000 partitions has
-#: half a megabyte.
+#: How many whole responses are cached. Clients of one kind use the same version, and a response for 10,000 partitions
+#: takes half a megabyte.
 MAX_ENCODED_ANSWERS = 16
 
 
 class ImageCache(Generic[Value]):
-    """Values made of an image, by a key that says all else that they depend on. Never to be changed once kept."""
+    """Values derived from an image. The key must cover all other inputs. Never modify a cached value."""
 
     __slots__ = ("_image", "_index", "_limit", "_values")
 
@@ -26,14 +26,14 @@ class ImageCache(Generic[Value]):
         self._values: dict[Any, Value] = {}
 
     def get(self, key: Any) -> Value | None:
-        """What was kept, if the image hasn't moved on since."""
+        """The cached value, if the image hasn't changed."""
         if self._index != self._image.applied_index:
             self._index = self._image.applied_index
             self._values.clear()
         return self._values.get(key)
 
     def keep(self, key: Any, value: Value) -> Value:
-        """Keep a value that was made of the image as it is now, in place of the oldest if there are too many."""
+        """Cache a value derived from the current image. Evicts the oldest one if the cache is full."""
         assert self._index == self._image.applied_index, "what was kept of an older image is asked for first"
         if self._limit is not None and len(self._values) >= self._limit:
             del self._values[next(iter(self._values))]

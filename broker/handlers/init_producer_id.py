@@ -32,9 +32,9 @@ NO_EPOCH = -1
 def init_producer_id(
     request: InitProducerIdRequest, context: Context
 ) -> InitProducerIdResponse | Coroutine[Any, Any, InitProducerIdResponse]:
-    """Hand out an id that nobody has had, with epoch 0: at once, or when the next block of ids is there.
+    """Assign an unused id with epoch 0. This may have to wait for the next block of ids.
 
-    An idempotent producer that names its present id gets a new one too, as in Kafka: only a transactional id has a
+    An idempotent producer that names its current id gets a new one too, as in Kafka: only a transactional id has a
     producer id of its own, whose epoch could go up.
     """
     try:
@@ -75,7 +75,7 @@ async def _from_next_block(ids: ProducerIds, node: Services) -> InitProducerIdRe
     try:
         producer_id = await ids.next(allocate)
     except KafkaError:
-        # Whatever kept the block away, the producer may ask again: nothing that it has is lost. Kafka says it so too.
+        # Whatever the cause, the producer can safely retry. Kafka returns the same error.
         return _failed(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
     return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
 

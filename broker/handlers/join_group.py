@@ -9,19 +9,19 @@ from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InconsistentGroupProtocol, KafkaError, NotCoordinator, UnknownMemberId
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
 
-#: From here on a member without an id is given one first, and joins with it (KIP-394).
+#: From this version on, a member without an id is given one first, and joins with it (KIP-394).
 FIRST_VERSION_WITH_IDS_FIRST = 4
-#: From here on the protocol of an answer may be null, as it is in every refusal.
+#: From this version on, the protocol of an answer may be null, as it is in every refusal.
 FIRST_VERSION_WITHOUT_PROTOCOL = 7
-#: From here on a static leader that comes back is told so, and that the assignments stand (KIP-814).
+#: From this version on, a returning static leader is told that it leads, and to skip the assignment (KIP-814).
 FIRST_VERSION_THAT_SKIPS_ASSIGNMENT = 9
-#: Ways of assigning that a member may offer; clients have one to five.
+#: The limit on assignment protocols per member. Clients offer one to five.
 MAX_PROTOCOLS = 100
 
 
 @handles(JoinGroupRequest)
 def join_group(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | Deferred:
-    """Answer once the generation begins, or at once what keeps the member out."""
+    """Respond when the generation begins, or immediately if the member is refused."""
     answer = _join(request, context)
     if context.api_version >= FIRST_VERSION_WITHOUT_PROTOCOL:
         return answer
@@ -62,7 +62,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
 
 
 def _wished_name(request: JoinGroupRequest, context: Context) -> str:
-    """What a member's id begins with."""
+    """The prefix of a member's id."""
     return (context.client_id or "") if request.group_instance_id is None else request.group_instance_id
 
 

@@ -9,13 +9,13 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
 
 FIRST_VERSION_WITH_SEVERAL = 3
-#: Members that leave together, so that the others share anew only once.
+#: How many members are removed together, so that they cause only one rebalance.
 MEMBERS_PER_TURN = 1000
 
 
 @handles(LeaveGroupRequest)
 async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGroupResponse:
-    """Let each member go, or say why it can't; the others share anew."""
+    """Remove each member or report its error. The remaining members rebalance."""
     try:
         if context.api_version < FIRST_VERSION_WITH_SEVERAL:
             return LeaveGroupResponse(error_code=_leave(request.group_id, [(request.member_id, None)], context)[0])
@@ -33,7 +33,7 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
 
 
 def _leave(group_id: str, identities: list[tuple[str, str | None]], context: Context) -> list[int]:
-    """Let members go; returns an error code for each. Raises what the group refuses as a whole."""
+    """Remove members, and return an error code for each. Raises errors that apply to the whole group."""
     coordinator = context.node.groups()
     group = coordinator.group_of_members(group_id)
     if group is None:

@@ -24,7 +24,7 @@ FIRST_VERSION_WITH_TYPES = 1
 
 @handles(ListConfigResourcesRequest)
 async def list_config_resources(request: ListConfigResourcesRequest, context: Context) -> ListConfigResourcesResponse:
-    """List the topics and nodes, if they are asked for or nothing is; of what else Kafka has there are none."""
+    """List topics and nodes, if requested or if there is no filter. Kafka's other resource types don't exist here."""
     if context.api_version < FIRST_VERSION_WITH_TYPES:
         return ListConfigResourcesResponse()
     known = {*ResourceType, *KINDS_ELSEWHERE}

@@ -12,7 +12,7 @@ CLASSIC = "classic"
 
 @handles(ListGroupsRequest)
 async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroupsResponse:
-    """Those that pass both filters, whose words may be written in any case."""
+    """List the groups that match both filters, ignoring case."""
     states = {state.lower() async for state in context.turns.each(request.states_filter)}
     types = {group_type.lower() async for group_type in context.turns.each(request.types_filter)}
     if types and CLASSIC not in types:

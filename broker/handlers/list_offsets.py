@@ -26,7 +26,7 @@ MAX_TIMESTAMP = -3
 EARLIEST_LOCAL = -4
 LATEST_TIERED = -5
 EARLIEST_PENDING_UPLOAD = -6
-#: Negative timestamps that mean something, and since which version (KIP-734, KIP-405, KIP-1005, KIP-1023).
+#: Negative timestamps with a special meaning, and the first version of each (KIP-734, KIP-405, KIP-1005, KIP-1023).
 FIRST_VERSIONS = {
     LATEST: 1,
     EARLIEST: 1,
@@ -42,7 +42,7 @@ ISOLATION_LEVELS = (0, 1)
 
 
 class Found(NamedTuple):
-    """An offset with its record's timestamp, where one was looked for, and leader epoch; -1 is none."""
+    """An offset, its leader epoch, and its timestamp if the lookup was by time. -1 means none."""
 
     timestamp: int
     offset: int
@@ -97,7 +97,7 @@ async def _find(request: ListOffsetsRequest, topic: str, wanted: ListOffsetsPart
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
         raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
     partition = context.node.led.find(topic, wanted.partition_index, wanted.current_leader_epoch)
-    # Until transactions exist, what read_committed consumers see ends where all others' view does.
+    # Without transactions, read_committed consumers see the same end offset as all others.
     end = partition.high_watermark if request.replica_id == CONSUMER else partition.log_end_offset
     if timestamp == LATEST:
         return Found(-1, end, partition.leader_epoch)

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: partitions that move to other nodes (KIP-455). None does for longer than a moment."""
+"""ListPartitionReassignments: partitions that are moving to other nodes (KIP-455). A move takes only a moment."""
 
 from __future__ import annotations
 

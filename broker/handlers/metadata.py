@@ -1,4 +1,4 @@
-"""Metadata: the nodes, and who leads which partition; makes topics that a client asks for, if it may."""
+"""Metadata: the nodes and the partition leaders. Creates missing topics if that is allowed."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.commands import CreateTopic
     from walrusmq.broker.metadata.image import TopicImage
 
-#: Ids stand in requests from version 10 on, but Kafka takes them from 12 on (KIP-516).
+#: Requests have ids from version 10 on, but Kafka accepts them only from version 12 (KIP-516).
 FIRST_VERSION_WITH_IDS = 10
 FIRST_VERSION_THAT_TAKES_IDS = 12
 #: A client's own timeout isn't in the request; most give up after 30 s and ask again.
 AUTO_CREATE_TIMEOUT_MS = 10_000
-#: Partitions from which on an answer is kept as bytes: a smaller one is encoded sooner than it would push out a large.
+#: Responses with at least this many partitions are cached. Smaller ones are cheap to encode, and would evict them.
 LEAST_PARTITIONS_TO_KEEP = 200
 
 Answer: TypeAlias = MetadataResponse | EncodedResponse
@@ -50,7 +50,7 @@ Answer: TypeAlias = MetadataResponse | EncodedResponse
 
 @handles(MetadataRequest)
 def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Coroutine[Any, Any, Answer]:
-    """Describe all topics, or those that are named or whose ids are given; created means usable at once."""
+    """Describe all topics, or those requested by name or id. A newly created topic is usable immediately."""
     wanted = request.topics
     if wanted is None or (context.api_version == 0 and not wanted):
         return context.node.encoded_answers.get(_key(request, context, None)) or _all_topics(request, context)
@@ -58,7 +58,7 @@ def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Co
 
 
 def _key(request: MetadataRequest, context: Context, topics: tuple[bytes, ...] | None) -> tuple[Any, ...]:
-    """What an answer about these topics, or all, depends on besides the image."""
+    """The cache key: everything besides the image that the response depends on."""
     return (
         MetadataRequest,
         context.api_version,
@@ -102,17 +102,17 @@ async def _wanted_topics(request: MetadataRequest, wanted: list[MetadataRequestT
 
 
 def _refusal(version: int, *, has_ids: bool, has_nameless: bool) -> ErrorCode:
-    """The error for all topics of a request that names them in a way that Kafka doesn't take."""
+    """The error for all topics of a request that names them in a way that Kafka doesn't accept."""
     if version < FIRST_VERSION_WITH_IDS:
         return ErrorCode.NONE
     if version < FIRST_VERSION_THAT_TAKES_IDS:
         return ErrorCode.INVALID_REQUEST if has_ids or has_nameless else ErrorCode.NONE
-    # Kafka fails inside on neither id nor name, and that is the code which clients know.
+    # A topic without id or name causes an internal error in Kafka, so clients expect this code.
     return ErrorCode.UNKNOWN_SERVER_ERROR if has_nameless and not has_ids else ErrorCode.NONE
 
 
 async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterable[bytes]) -> Answer:
-    """Each id once; names beside ids count for nothing (KIP-516)."""
+    """Describe each id once. Names are ignored if there are ids (KIP-516)."""
     topics = context.node.image.topics
     known, unknown = [], []
     async for topic_id in context.turns.each(ids):
@@ -129,7 +129,7 @@ async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterabl
 async def _topics_by_name(
     request: MetadataRequest, context: Context, names: Iterable[str], failed: dict[str, ErrorCode]
 ) -> Answer:
-    """The known topics; then, with its error, each that isn't there."""
+    """The known topics, followed by an error for each unknown one."""
     topics = context.node.image.topics_by_name
     known, unknown = [], []
     async for name in context.turns.each(names):
@@ -147,9 +147,9 @@ async def _topics_by_name(
 async def _known_topics(
     request: MetadataRequest, context: Context, topics: list[TopicImage], *, is_all: bool = False
 ) -> Answer:
-    """Topics that are all there: where they are large, encoded once for all clients that ask for the same."""
+    """Describe existing topics. A large response is encoded once, and shared between clients."""
     node, image = context.node, context.node.image
-    # partitions without a leader are errors, and those are counted anew in each answer
+    # partitions without a leader are errors, and those are counted again in each answer
     is_kept = sum(len(topic.partitions) for topic in topics) >= LEAST_PARTITIONS_TO_KEEP and all(
         image.is_live(leader) for leader in image.led_counts
     )
@@ -170,7 +170,7 @@ async def _known_topics(
             node.encoded_answers.keep(key, encoded)
         return encoded
 
-    # whoever asks after a change must see it, so the work is shared only as long as the image stays as it is
+    # a request after a change must see that change, so work is shared only while the image is unchanged
     return await node.shared_work.outcome((key, index), encode)
 
 
@@ -205,7 +205,7 @@ def _with_operations(topic: MetadataResponseTopic) -> MetadataResponseTopic:
 
 
 async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[MetadataResponseTopic]:
-    """The topics' entries, which answers share and nobody changes: clients ask for the same ones again and again."""
+    """The topics' entries. They are cached and shared between responses, so don't modify them."""
     kept, image = context.node.metadata_entries, context.node.image
     index, placements = image.applied_index, Placements(image, context.only_broker())
     entries = []

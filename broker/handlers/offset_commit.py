@@ -1,4 +1,4 @@
-"""OffsetCommit: store how far a group has come, once its member or generation is known to be the present one."""
+"""OffsetCommit: check the member and its generation, then store the group's offsets."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import TopicImage
 
-#: Before it a member of a group that doesn't exist is told that its generation is over.
+#: Before this version, a member of an unknown group gets ILLEGAL_GENERATION.
 FIRST_VERSION_THAT_MISSES_GROUPS = 9
 FIRST_VERSION_WITH_IDS = 10
-#: A client that leaves it to the node how long offsets are kept.
+#: The client leaves the retention time to the node.
 NO_RETENTION = -1
-#: The latest time that can be stored: some clients say "for ever" with the largest number that there is.
+#: The latest time that can be stored: some clients send the maximum value to mean "forever".
 MAX_TIME_MS = 2**63 - 1
 #: Offsets that are stored together.
 OFFSETS_PER_BATCH = 500
@@ -45,7 +45,7 @@ class _Accepted(NamedTuple):
 
 @handles(OffsetCommitRequest)
 async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
-    """Answer each partition: what can't be committed doesn't keep the others back, a refused member does."""
+    """Handle each partition independently. If the member is refused, all of them fail."""
     owner = _owner(request, context)
     response = OffsetCommitResponse()
     accepted: list[_Accepted] = []
@@ -68,7 +68,7 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
 
 
 async def _commit(request: OffsetCommitRequest, accepted: list[_Accepted], context: Context) -> None:
-    """Store what a member may commit. Many offsets go into several batches, each of which succeeds or fails."""
+    """Store the valid offsets. Many offsets go into several batches, each of which succeeds or fails."""
     try:
         _check_member(request, context)
     except KafkaError as error:
@@ -111,7 +111,7 @@ def _check_member(request: OffsetCommitRequest, context: Context) -> None:
 
 
 def _find_topic(wanted: OffsetCommitRequestTopic, context: Context) -> tuple[TopicImage | None, int]:
-    """The topic, or None and the code for that."""
+    """The topic, or None and an error code."""
     image = context.node.image
     if context.api_version >= FIRST_VERSION_WITH_IDS:
         return image.topics.get(wanted.topic_id), ErrorCode.UNKNOWN_TOPIC_ID
@@ -119,7 +119,7 @@ def _find_topic(wanted: OffsetCommitRequestTopic, context: Context) -> tuple[Top
 
 
 def _refusal(partition: OffsetCommitRequestPartition, topic: TopicImage, node: Services) -> int:
-    """The code by which a partition's offset is refused, 0 for none."""
+    """The error code for a partition's offset, or 0."""
     if not 0 <= partition.partition_index < len(topic.partitions):
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     metadata = partition.committed_metadata or ""
@@ -130,10 +130,10 @@ def _refusal(partition: OffsetCommitRequestPartition, topic: TopicImage, node: S
 
 
 def _owner(request: OffsetCommitRequest, context: Context) -> str:
-    """To whose share of the memory the offsets count.
+    """The owner that is charged for the offsets' memory.
 
-    Those of clients that are no members count by themselves: whoever fills the memory with them keeps no group from
-    forming, not even at the same address.
+    Commits from non-members are charged separately, so that they can't stop groups from forming, even at the same
+    address.
     """
     host = f"/{context.connection.peer_host}"
     return sys.intern(host if request.generation_id_or_member_epoch >= 0 else f"{host} without members")

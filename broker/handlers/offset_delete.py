@@ -33,7 +33,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
     async for topic in context.turns.each(request.topics):
         known = node.image.topics_by_name.get(topic.name)
         if known is not None and not topic.partitions:
-            continue  # as Kafka, which answers for one that there isn't
+            continue  # like Kafka, which also reports one that doesn't exist
         answered = OffsetDeleteResponseTopic(name=topic.name)
         response.topics.append(answered)
         async for partition in context.turns.each(topic.partitions):
@@ -56,9 +56,9 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
 
 
 def _subscribed(group_id: str, node: Services) -> set[str] | None:
-    """The topics whose offsets stay; None for all, where members say what isn't understood.
+    """The topics whose offsets must stay. None means all, because a subscription can't be parsed.
 
-    Raises why the group's offsets can't be deleted at all.
+    Raises a KafkaError if the group's offsets can't be deleted at all.
     """
     group = node.groups().group_of_members(group_id)
     if group is None:

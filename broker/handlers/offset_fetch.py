@@ -1,4 +1,4 @@
-"""OffsetFetch: how far groups have come, in the partitions that are asked for or in all (KIP-709, KIP-848)."""
+"""OffsetFetch: groups' committed offsets, for some partitions or all (KIP-709, KIP-848)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NOTHING = CommittedOffset(NO_OFFSET)
 
 @handles(OffsetFetchRequest)
 async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse:
-    """Answer -1 where a group has no offset: one that doesn't exist is no error."""
+    """Return -1 where a group has no offset. An unknown group isn't an error."""
     size = AnswerSize()
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.turns.each(request.groups)

@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
 async def offset_for_leader_epoch(
     request: OffsetForLeaderEpochRequest, context: Context
 ) -> OffsetForLeaderEpochResponse:
-    """Answer each partition in the request's order, also one that is asked for twice."""
+    """Answer each partition in the request's order, including duplicates."""
     turns = context.turns
     return OffsetForLeaderEpochResponse(
         topics=[

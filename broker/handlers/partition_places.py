@@ -1,4 +1,4 @@
-"""Where partitions are, as clients are told: leader, replicas, and which of those aren't there."""
+"""Partition placement as reported to clients: leader, replicas and offline replicas."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Placement(NamedTuple):
 
 
 class Placements:
-    """Those of an image as it is now: one for all partitions on the same nodes, since thousands of them have few."""
+    """The placements in the current image. Partitions on the same nodes share one object."""
 
     __slots__ = ("_by_nodes", "_image", "_only_broker")
 
@@ -35,7 +35,7 @@ class Placements:
         self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], int], Placement] = {}
 
     def of(self, partition: PartitionImage) -> Placement:
-        """Where a partition is; one whose leader isn't there has an error and no leader."""
+        """A partition's placement. If its leader is down, it has an error and no leader."""
         key = (partition.assigned, partition.open.members, partition.open.leader)
         placement = self._by_nodes.get(key)
         if placement is None:

@@ -1,4 +1,4 @@
-"""Produce: append batches to partitions, and answer once they are as safe as was asked for."""
+"""Produce: append batches to partitions, and answer once they are as durable as requested."""
 
 from __future__ import annotations
 
@@ -58,17 +58,17 @@ if TYPE_CHECKING:
 FIRST_VERSION_WITH_IDS = 13
 #: zstd in requests before this version is refused (KIP-110).
 FIRST_VERSION_WITH_ZSTD = 7
-#: The first version that tells where the leader is (KIP-951).
+#: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 10
 LEGAL_ACKS = (-1, 0, 1)
-#: Kinds of requests that a connection remembers, so that it holds no more than 10 KB for them.
+#: How many request prefixes a connection caches. This keeps them under 10 KB.
 MAX_KINDS = 4
-#: Records whose faults one answer describes. A small request can have millions of them.
+#: The limit on record errors per response. A small request can have millions of them.
 MAX_RECORD_ERRORS = 100
-#: How often a batch is tried again whose producer's earlier ones another node may hand over, and after how long.
+#: Retries and delay for a batch whose predecessors may still arrive from the previous leader.
 MAX_TRIES = 30
 TRY_AGAIN_S = 0.003
-#: Errors that Kafka answers without the log's start: they were found before the log was asked, or by its disk.
+#: Errors for which Kafka omits the log start offset: disk errors, and those found before the log is reached.
 WITHOUT_LOG_START = (
     CorruptMessage, InvalidTopic, KafkaStorageError, MessageTooLarge, NotLeaderOrFollower, NotOneBatch,
     TransactionsNotSupported, UnknownTopicOrPartition,
@@ -77,7 +77,7 @@ WITHOUT_LOG_START = (
 
 @handles(ProduceRequest)
 def produce(request: ProduceRequest, context: Context) -> Any:
-    """Append each partition's batch where this node leads; the others get the error that says why not."""
+    """Append each batch whose partition this node leads. The others get an error."""
     answer = ProduceAnswer(request.acks, context)
     for _ in append_each(request, answer, context):
         pass
@@ -86,14 +86,14 @@ def produce(request: ProduceRequest, context: Context) -> Any:
 
 @handles_long(ProduceRequest)
 async def produce_in_turns(request: ProduceRequest, context: Context) -> Any:
-    """Do the same for hundreds of partitions and more: for each that is new a folder and two files are made."""
+    """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files."""
     answer = ProduceAnswer(request.acks, context)
     await context.turns.run(append_each(request, answer, context))
     return answer.outcome(request.timeout_ms)
 
 
 def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context) -> Steps[None]:
-    """Append the batches one by one; what is refused at once has its error in the answer."""
+    """Append the batches one by one, and put immediate refusals into the response."""
     topics = request.topic_data
     if len(topics) > 1 or (topics and len(topics[0].partition_data) > 1):
         topics = yield from last_of_each(topics)
@@ -136,7 +136,7 @@ def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context
 def repeated_produce(
     request: ProduceRequest, frame: memoryview, context: Context, route: Route
 ) -> RepeatedProduce | None:
-    """What serves further requests that begin like this one. It is made for the second of its kind.
+    """Create the fast path for requests with the same prefix, when the second one arrives.
 
     None for a request that is decoded each time.
     """
@@ -195,7 +195,7 @@ class ProduceAnswer:
         self._bucket = 0
 
     def append(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse) -> None:
-        """Append the batch, and have ``part`` say what came of it. Raises the KafkaError that refuses it at once."""
+        """Append the batch, and record the outcome in ``part``. Raises a KafkaError if it is refused immediately."""
         size = len(batch)
         done = partial(self._had_its_turn, partition, size, part)
         appended = self._appends.append(partition, batch, done, self._context.connection.sender)
@@ -205,7 +205,7 @@ class ProduceAnswer:
             self._appended(partition, appended, size, part)
 
     def append_later(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse, tries: int) -> None:
-        """The last leader may still hand over what the producer sent before: append the batch once that has come."""
+        """Retry the batch after the previous leader has handed over the producer's earlier ones."""
         self._waits[id(part)] = part, None
         asyncio.get_running_loop().call_later(TRY_AGAIN_S, self._try_again, partition, batch, part, tries - 1)
 
@@ -222,7 +222,7 @@ class ProduceAnswer:
         self._finish_if_done()
 
     def pass_on(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
-        """Have the next leader append the batch if this node led the partition until a moment ago; else refuse it."""
+        """Forward the batch to the new leader if this node led the partition a moment ago. Otherwise refuse it."""
         led = self._context.node.led
         successor = led.successor(topic, data.index)
         if successor is None:
@@ -241,8 +241,8 @@ class ProduceAnswer:
     def outcome(self, timeout_ms: int) -> Any:
         """What the handler returns: the response, a Deferred of it, or what acks=0 gets.
 
-        With acks=0 a batch in the queue counts as unanswered too: else nothing would hold back a producer that never
-        waits.
+        With acks=0 a batch in the queue counts as unanswered too. Otherwise nothing would hold back a producer that
+        never waits.
         """
         if not self._waits or (self._acks == 0 and has_error(self.response)):
             return self._finished()
@@ -260,7 +260,7 @@ class ProduceAnswer:
     def _had_its_turn(
         self, partition: Partition, size: int, part: PartitionProduceResponse, outcome: Appended | KafkaError
     ) -> None:
-        """The batch has waited in the queue: this came of it."""
+        """Handle the outcome of a queued batch."""
         if self._waits.pop(id(part), None) is None:
             part = PartitionProduceResponse()  # the request has timed out, and only the metrics need to know
         if isinstance(outcome, KafkaError):
@@ -274,7 +274,7 @@ class ProduceAnswer:
         self._finish_if_done()
 
     def _stop_waiting_for_syncs(self) -> None:
-        """With acks=0, go on with the connection's next request once nothing is in the queue any more."""
+        """With acks=0, continue with the connection's next request once no batch is queued."""
         queued = self._deferred
         if queued is not None and self._waits and not any(waiting for _, waiting in self._waits.values()):
             self._deferred = Deferred()
@@ -321,7 +321,7 @@ class ProduceAnswer:
             self._context.connection.close_in_turn(None)
 
     def _time_out(self) -> None:
-        """What is in the queue isn't appended after all. Nobody knows whether the rest will be stored."""
+        """Withdraw the queued batches. The outcome of the others is unknown."""
         for part, waiting in self._waits.values():
             if waiting is not None:
                 waiting.withdraw()
@@ -333,7 +333,7 @@ class ProduceAnswer:
 
 
 def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]]:
-    """Each partition once: of several batches for one in a request, Kafka takes the last."""
+    """Keep only the last batch for each partition, as Kafka does."""
     if len(topics) == 1 and len({data.index for data in topics[0].partition_data}) == len(topics[0].partition_data):
         return topics
     seen: dict[tuple[str, bytes], dict[int, PartitionProduceData]] = {}
@@ -358,7 +358,7 @@ def checked(batch: memoryview | None, partition: Partition, version: int) -> mem
 
 
 def refuse_unread(part: PartitionProduceResponse, code: ErrorCode) -> None:
-    """Refuse a batch that isn't looked at: without a message, as Kafka."""
+    """Refuse a batch without reading it. As in Kafka, there is no message."""
     part.error_code = int(code)
     part.base_offset = -1
 
@@ -372,7 +372,7 @@ def refusal(topic: TopicProduceData, partition: Partition, error: KafkaError, ac
 
 
 def fail(part: PartitionProduceResponse, error: KafkaError, partition: Partition) -> None:
-    """Answer a partition with an error, as Kafka does: the log's start goes with what its own checks found."""
+    """Set a partition's error. As in Kafka, errors from the log's own checks include the log start offset."""
     part.error_code = int(error.code)
     part.error_message = str(error)
     part.base_offset = part.log_append_time_ms = part.log_start_offset = -1
@@ -395,9 +395,10 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
 
 
 def tell_leaders(response: ProduceResponse, context: Context) -> None:
-    """Say for each partition that isn't led here where it is.
+    """Add the current leader for each partition that this node doesn't lead.
 
-    Also if the next leader has stored the batch: librdkafka then goes there at once. After an error it would wait.
+    Do so even if the next leader has stored the batch: librdkafka then goes there at once. After an error it would
+    wait.
     """
     leaders = set()
     for topic in response.responses:

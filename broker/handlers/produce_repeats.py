@@ -1,8 +1,8 @@
-"""Produce requests for one partition that begin like the one before, as nearly all do: only the batch is new.
+"""The fast path for single-partition Produce requests that differ from the previous one only in their batch.
 
-A request's bytes up to its batch say what it wants. Where they are the same as those of a request that was decoded,
-so is what they mean; and the response is the same but for three numbers. To decode, look up, build and encode anew
-would cost a third of a small request.
+Nearly all requests are like that. If the bytes before the batch match those of a decoded request, they mean the same,
+and the response differs in only three numbers. Decoding and encoding again would take a third of a small request's
+time.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ _unpack_suffix = struct.Struct(f"{len(FLEXIBLE_SUFFIX)}s").unpack_from
 SIZE_BYTES = 4
 #: The size and the correlation id, before what a flexible header adds.
 FRAME_START_BYTES = 8
-#: Numbers that stand nowhere else in a response: they show where the real ones go.
+#: Placeholders that occur nowhere else in a response. They mark where the real values go.
 _MARKS = (0x0123_4567_89AB_CDEF, 0x1123_4567_89AB_CDEF, 0x2123_4567_89AB_CDEF)
-#: No wait is kept longer than this, whatever timeout a client names.
+#: The longest wait, whatever the client's timeout.
 MAX_WAIT_S = 3600.0
-#: In Kafka the timeout is for other replicas, not for the node's own disk: so a sync has time even if it is 0.
+#: In Kafka, the timeout covers replication, not the local disk. So a sync gets this long even if the timeout is 0.
 LEAST_WAIT_S = 1.0
 
 Refusal = Callable[[TopicProduceData, Partition, KafkaError, int, Context], Any]
@@ -69,7 +69,7 @@ class AnswerForm:
 
 
 class RepeatedProduce:
-    """What one connection asks of one partition again and again, with the same acks and timeout."""
+    """A connection's recurring request for one partition, with the same acks and timeout."""
 
     __slots__ = (
         "_acks",
@@ -118,14 +118,14 @@ class RepeatedProduce:
         self._head = self._prefix = b""
         self._last_size = b""
         self._batch_bytes = self._batch_at = 0
-        #: Of the request that was served last.
+        #: From the last request served.
         self.correlation_id = 0
 
     def remember(self, frame: memoryview, batch: memoryview) -> bool:
-        """Take the bytes before the batch as those by which the request is known.
+        """Store the bytes before the batch as the prefix that identifies this request.
 
-        False where not all stands where it must: with unknown tagged fields, a size in more bytes than it needs, or
-        bytes behind the request. Then nobody could tell a size from what is near it.
+        Returns False for an unusual layout: unknown tagged fields, an overlong size encoding, or trailing bytes. The
+        size field can't be located reliably then.
         """
         batch_at = len(frame) - self._suffix_bytes - len(batch)
         if self._suffix_bytes:
@@ -166,7 +166,7 @@ class RepeatedProduce:
                 view[batch_at:batch_end], self._now_ms(), self._sender
             )
         except (InvalidTimestamp, EarlierOnTheirWay):
-            return None  # the long way tells what is wrong with each record, and can wait for earlier batches
+            return None  # the slow path reports errors per record, and can wait for earlier batches
         except KafkaError as error:
             return self._refused(error)
         metrics = self._metrics
@@ -226,7 +226,7 @@ def longest_wait_s(timeout_ms: int) -> float:
 
 
 def _size_at(request: ProduceRequest, context: Context, route: Route) -> int:
-    """Where the batch's size stands in a frame that says all in as few bytes as can be."""
+    """The position of the batch's size in a minimally encoded frame."""
     topic = request.topic_data[0]
     data = PartitionProduceData(index=topic.partition_data[0].index, records=b"")
     short = ProduceRequest(
@@ -246,9 +246,9 @@ def _varint_bytes(value: int) -> int:
 
 
 def _read_compact_size(start: bytes, position: int) -> tuple[int, int]:
-    """Where what it counts begins, and the size that the compact form says; ``start`` is the bytes at ``position``.
+    """Decode a compact size. Returns where the data starts, and its size. ``start`` is the bytes at ``position``.
 
-    (…, -1) for one of more than four bytes, as no frame needs, and for null.
+    The size is -1 for null, and for an encoding of more than four bytes, which no frame needs.
     """
     value = shift = 0
     for byte in start:

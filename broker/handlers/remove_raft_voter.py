@@ -11,7 +11,7 @@ from walrusmq.protocol.primitives import ZERO_UUID
 
 @handles(RemoveRaftVoterRequest)
 async def remove_raft_voter(request: RemoveRaftVoterRequest, context: Context) -> RemoveRaftVoterResponse:
-    """The whole node leaves, not its vote alone: the controller decides who votes, and would give it back.
+    """Remove the whole node. If only its vote were removed, the controller would give it back.
 
     Directories have no ids here, as DescribeQuorum says too: each voter has the zero UUID.
     """
@@ -23,7 +23,7 @@ async def remove_raft_voter(request: RemoveRaftVoterRequest, context: Context) -
 
 
 def _refusal(request: RemoveRaftVoterRequest, context: Context) -> RemoveRaftVoterResponse | None:
-    """What Kafka refuses, with its codes."""
+    """Validate the request as Kafka does, with the same error codes."""
     node = context.node
     if request.cluster_id not in (None, node.me.cluster_id):
         return RemoveRaftVoterResponse(

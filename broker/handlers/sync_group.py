@@ -8,7 +8,7 @@ from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
-#: From here on a member has to say which protocol it takes the group's for (KIP-559).
+#: From this version on, a member must state the protocol that it expects (KIP-559).
 FIRST_VERSION_WITH_PROTOCOL = 5
 
 

@@ -9,6 +9,6 @@ from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 @handles(UnregisterBrokerRequest)
 async def unregister_broker(request: UnregisterBrokerRequest, context: Context) -> UnregisterBrokerResponse:
-    """Its registration goes, and its vote with it, since a node is broker and controller in one; live ones too."""
+    """Remove a node, even a live one. It also loses its vote, because a node is both broker and controller."""
     code, message = await context.node.cluster.remove_node(request.broker_id)
     return UnregisterBrokerResponse(error_code=code, error_message=message)

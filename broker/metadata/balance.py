@@ -1,7 +1,7 @@
-"""Which partitions other nodes should lead after nodes have come or gone. Decides, never does.
+"""Decides which partitions should change leaders after nodes join or leave. No I/O.
 
 Busy partitions spread by themselves, since each full segment is followed by one on the next node. Idle ones would stay
-where they are for ever: a node that has joined would lead none of them.
+where they are forever: a node that has joined would lead none of them.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
 
 MOVES_AT_ONCE = 100
-"""Partitions that move after one look. Each takes some 10 ms, and its producers wait for that."""
+"""How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""
 SPARE_LOOKS = 3
-"""Looks beyond those that are needed: partitions also roll over by themselves meanwhile, and a node may refuse some."""
+"""Extra checks beyond the minimum, because partitions also roll over by themselves, and a node may refuse some."""
 
 Leaders = list[int]
 """Who leads each partition of a topic."""
 
 
 class Move(NamedTuple):
-    """A partition whose next segment is to open on another node."""
+    """A partition whose next segment should open on another node."""
 
     topic_id: bytes
     partition: int
@@ -37,20 +37,20 @@ class Move(NamedTuple):
 
 
 class Balance:
-    """Looks again and again, and settles: it asks for nothing more until other nodes than before can lead.
+    """Proposes moves until the leaders are balanced, then stays quiet until the set of eligible nodes changes.
 
-    Nothing moves before two looks have found the same nodes, so that a rolling restart is over first.
+    Nothing moves until two checks have found the same nodes, so that a rolling restart is over first.
     """
 
     def __init__(self) -> None:
         self._nodes: dict[int, int] = {}
-        """The nodes that take segments, with their incarnations, as the last look has found them."""
+        """The nodes that accept segments, with their incarnations, as of the last check."""
         self._refused: set[int] = set()
         self._looks_left: int | None = 0
-        """None: nobody has counted yet how many it takes."""
+        """None until the number of checks has been calculated."""
 
     def look(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """What is to move now, at most `MOVES_AT_ONCE` partitions."""
+        """The next moves, at most `MOVES_AT_ONCE`."""
         nodes = {node.id: node.incarnation for node in image.live_nodes if not is_draining(image, node.id)}
         if nodes != self._nodes:
             self._nodes, self._refused, self._looks_left = nodes, set(), None
@@ -69,12 +69,12 @@ class Balance:
         return moves[:MOVES_AT_ONCE]
 
     def refused(self, node_id: int) -> None:
-        """A node didn't take a segment: it gets no more until nodes come or go."""
+        """Record that a node refused a segment. It gets no more until nodes join or leave."""
         self._refused.add(node_id)
 
 
 def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[list[Move]]:
-    """The fewest moves after which each of the nodes leads as many partitions as the others, or one more.
+    """The fewest moves after which the nodes' leader counts differ by at most one.
 
     Partitions that other nodes lead don't count. Changes the leaders in ``topics`` accordingly.
     """
@@ -86,7 +86,7 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
     excess = {node: count - shares[node] for node, count in led.items() if count > shares[node]}
     room = {node: shares[node] - count for node, count in led.items() if count < shares[node]}
     moves: list[Move] = []
-    for least_gap in (2, 1):  # first those that also spread their own topic
+    for least_gap in (2, 1):  # prefer moves that also balance their own topic
         for topic_id, leaders in topics:
             yield
             if not room:
@@ -124,7 +124,7 @@ def _take_one(counts: dict[int, int], node: int) -> None:
 
 
 def _shares(led: Mapping[int, int]) -> dict[int, int]:
-    """How many each node should lead. What can't be shared out stays with those that lead the most."""
+    """How many each node should lead. The remainder stays with those that lead the most."""
     if not led:
         return {}
     share, left = divmod(sum(led.values()), len(led))

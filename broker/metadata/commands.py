@@ -1,7 +1,7 @@
 """The commands of the metadata log: everything that can change the cluster image.
 
-On disk and between nodes a command is: type (int16), version (int16), then the fields of that version. Whatever isn't
-the same on every node (times, ids, placements) is decided by who proposes, and stands in the command.
+On disk and between nodes a command is: type (int16), version (int16), then the fields of that version. The proposer
+decides anything that could differ between nodes (times, ids, placements), and puts it in the command.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ NEVER_REGISTERED = -1
 """The incarnation of a node that joined and has never registered."""
 
 ALL_NODES = ""
-"""The name under which configs of all nodes stand."""
+"""The resource name for cluster-wide configs."""
 
 LONG_COMMAND_BYTES = 1 << 12
-"""To read a command of this size takes about a millisecond."""
+"""Decoding a command of this size takes about a millisecond."""
 
 _PREFIX = struct.Struct(">hh")
 
 
 class UnreadableCommand(KafkaError):
-    """These bytes are no command of the cluster's feature level: no node takes them."""
+    """The bytes aren't a valid command at the cluster's feature level, so every node rejects them."""
 
     code = ErrorCode.INVALID_REQUEST
 
@@ -49,7 +49,7 @@ class NewerFeatureLevel(Exception):
 
 
 class RolloverReason(IntEnum):
-    """Why a segment was sealed (design.md §2)."""
+    """Why a segment was sealed."""
 
     ENTRIES = 1
     BYTES = 2
@@ -83,7 +83,7 @@ class CommandListener:
 
 @declared_struct
 class NewPartition:
-    """A partition to be made: where it should live, and the first of these nodes that leads its first segment.
+    """A partition to create, with its assigned nodes. The first of them leads its first segment.
 
     ``members`` are those of them that hold the first segment, its leader first; empty means all.
     """
@@ -102,7 +102,7 @@ class NamedValue:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class RegisterNode:
-    """A node has started. Its incarnation is the index of this command, which ends the one before."""
+    """A node has started. Its incarnation is the index of this command, and replaces the previous one."""
 
     node_id: int = field(Int32, "0+")
     rack: str | None = field(String, "0+", nullable="0+", default=None)
@@ -113,7 +113,7 @@ class RegisterNode:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class EndSession:
-    """A node isn't live any more: its session ran out, or it has stopped. It is again once it registers anew."""
+    """A node's session has expired, or it has stopped. It becomes live again when it registers."""
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
@@ -121,7 +121,7 @@ class EndSession:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class UnregisterNode:
-    """A node has left for good: its id isn't taken again. The incarnation of one that never registered is -1."""
+    """A node has left for good: its id isn't reused. The incarnation of one that never registered is -1."""
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
@@ -139,14 +139,14 @@ class CreateTopic:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class DeleteTopic:
-    """A topic goes, with its partitions and configs."""
+    """Delete a topic, with its partitions and configs."""
 
     topic_id: bytes = field(Uuid, "0+")
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class CreatePartitions:
-    """A topic gets more partitions. ``first_partition`` is how many it has: done twice, it has no effect."""
+    """Add partitions to a topic. ``first_partition`` is its current count, so a repeat has no effect."""
 
     topic_id: bytes = field(Uuid, "0+")
     first_partition: int = field(Int32, "0+")
@@ -155,9 +155,9 @@ class CreatePartitions:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class RolloverSegment:
-    """The open segment is sealed with these facts, and the next one opened (design.md §2).
+    """Seal the open segment with these facts, and open the next one.
 
-    It is refused unless segment, leader and incarnation are the present ones: done twice, it has no effect.
+    It is refused unless segment, leader and incarnation are current, so a repeat has no effect.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -178,7 +178,7 @@ class RolloverSegment:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class MoveLogStart:
-    """Entries below the offset are gone, and with them the sealed segments that lie wholly below."""
+    """Delete the entries below an offset, and the sealed segments that lie entirely below it."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
@@ -187,7 +187,7 @@ class MoveLogStart:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class SetConfigs:
-    """Named configs of a topic (by its name) or a node (by its id in digits, "" for all nodes) take new values."""
+    """Set configs of a topic (by name) or a node (by id as a string, or "" for all nodes)."""
 
     resource_type: int = field(Int8, "0+")
     name: str = field(String, "0+")
@@ -208,7 +208,7 @@ class CompactSegment:
     """A sealed segment has a new log, with these facts, in which superseded records are gone.
 
     Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment leaves the chain. It is
-    refused unless the generation is a later one than the present: done twice, it has no effect.
+    refused unless the generation is newer than the current one, so a repeat has no effect.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -224,8 +224,8 @@ class CompactSegment:
 class MoveSegment:
     """The node ``target`` has a whole copy of a sealed segment, and holds it in place of the node ``source``.
 
-    It is refused unless the source still holds this generation, and the target hasn't restarted since it got the copy:
-    done twice, it has no effect.
+    It is refused unless the source still holds this generation, and the target hasn't restarted since it got the copy.
+    So a repeat has no effect.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -262,12 +262,12 @@ Command = (
 
 
 class CommandType(NamedTuple):
-    """A command's number, and the feature level from which on each of its versions may be proposed."""
+    """A command's number, and the feature level that each of its versions needs."""
 
     number: int
     command: Any
     levels: tuple[int, ...]
-    """The level of version 0, of version 1 …; rising."""
+    """The level of each version, starting with version 0. Levels never decrease."""
 
 
 COMMAND_TYPES = (
@@ -285,7 +285,7 @@ COMMAND_TYPES = (
     CommandType(12, EndSession, (1,)),
     CommandType(13, MoveSegment, (1,)),
 )
-"""A number, once given, is never given to another command."""
+"""A command's number is never reused."""
 
 _BY_NUMBER = {each.number: each for each in COMMAND_TYPES}
 _BY_CLASS = {each.command: each for each in COMMAND_TYPES}

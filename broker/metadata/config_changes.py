@@ -1,7 +1,7 @@
-"""What changes of topics' and nodes' configs come to: a command each, or what is wrong with them. Decides, never does.
+"""Validates config changes for topics and nodes, and turns them into commands. No I/O.
 
-The order of the checks and their errors are those of Kafka 4.4, where a fault of a node's config is INVALID_REQUEST and
-one of a topic's INVALID_CONFIG (KAFKA-13609). What stands nowhere can be deleted, even a name that nothing has.
+The checks and errors follow Kafka 4.4, in the same order: an invalid node config is INVALID_REQUEST, and an invalid
+topic config is INVALID_CONFIG (KAFKA-13609). Deleting an unset config succeeds, even if its name is unknown.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolat
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
 
-#: What else Kafka has configs of: loggers, client metrics subscriptions (KIP-714), groups.
+#: Kafka's other config resources: loggers, client metrics subscriptions (KIP-714), groups.
 KINDS_ELSEWHERE = {8: "loggers", 16: "client metrics subscriptions", 32: "groups"}
 _CONNECTIONS = ("max.connections", "max.connections.per.ip")
 _FLUSHES = ("log.flush.interval.messages", "log.flush.interval.ms")
 
 
 class Operation(IntEnum):
-    """What is done to a config, in Kafka's numbers (KIP-339)."""
+    """An operation on a config, with Kafka's numbers (KIP-339)."""
 
     SET = 0
     DELETE = 1
@@ -38,7 +38,7 @@ class Operation(IntEnum):
 
 
 class Change(NamedTuple):
-    """One config, what is done to it (a number from the wire), and the value to do that with."""
+    """A config's name, the operation (its number on the wire), and the value."""
 
     name: str
     operation: int
@@ -46,7 +46,7 @@ class Change(NamedTuple):
 
 
 class Wish(NamedTuple):
-    """Changes of one resource: all of them are made, or none. ``is_whole``: what they don't name is deleted."""
+    """An atomic set of changes to one resource. With ``is_whole``, configs that aren't listed are deleted."""
 
     resource_type: int
     resource_name: str
@@ -55,7 +55,7 @@ class Wish(NamedTuple):
 
 
 class ConfigPlanner:
-    """Turns wishes into commands, each against the image as it is when the planner is asked."""
+    """Turns requested changes into commands, based on the current image."""
 
     __slots__ = ("_image", "_node_id", "_settings")
 
@@ -177,7 +177,7 @@ def _no_list(change: Change) -> str:
 
 
 def _check_form(wish: Wish) -> None:
-    """Raise InvalidRequest for changes that contradict each other or aren't any."""
+    """Raise InvalidRequest for contradictory or malformed changes."""
     twice = next((name for name, count in Counter(change.name for change in wish.changes).items() if count > 1), None)
     if twice is not None:
         raise InvalidRequest(f"Error due to duplicate config keys: {twice}")
@@ -189,7 +189,7 @@ def _check_form(wish: Wish) -> None:
 
 
 def _edited(change: Change, before: str) -> str:
-    """A list after an append or a subtraction; what is in it already isn't appended."""
+    """Apply an append or a subtraction to a list. Appending an existing item does nothing."""
     assert change.value is not None
     words = [word.strip() for word in before.split(",") if word.strip()]
     given = [word.strip() for word in change.value.split(",")]
@@ -201,7 +201,7 @@ def _edited(change: Change, before: str) -> str:
 def _command(
     kind: ResourceType, name: str, values: Mapping[str, str | None], present: Mapping[str, str], is_whole: bool
 ) -> SetConfigs:
-    """``present``: what stands there now; a config that isn't there needn't be removed."""
+    """Build the command. ``present`` holds the current configs, so that unset ones needn't be removed."""
     removed = {other: None for other in present if is_whole and other not in values}
     changed = {**values, **removed}
     return SetConfigs(

@@ -1,7 +1,7 @@
-"""What the controller checks before it takes a command that another node has encoded.
+"""The controller's validation of commands that other nodes forward.
 
-Each node checks what its own clients ask for. But a command in the log is applied by every node, at every start too, so
-nothing gets there on another node's word.
+Each node validates its own clients' requests. But every node applies a logged command, and replays it at startup, so
+the controller doesn't take it on trust.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from walrusmq.protocol.errors import PolicyViolation
 
 
 def check_forwarded(payload: bytes, feature_level: int) -> None:
-    """Raise the KafkaError by which the command is refused: UnreadableCommand, InvalidTopic, InvalidConfig …"""
+    """Raise a KafkaError if the command is refused: UnreadableCommand, InvalidTopic, InvalidConfig …"""
     match decode_command(payload, feature_level):
         case CreateTopic(name=name, partitions=partitions, configs=configs):
             validate_topic_name(name)

@@ -66,7 +66,7 @@ HIGHEST_FIRST_EPOCH = 2**30
 """An epoch has 31 bits: room is left for it to rise."""
 MAX_PRODUCER_ID = 2**63 - 1
 MAX_REMOVED_NODES = 65_536
-"""Ids that are kept so that nobody gets them again; each is a person's decision, so that nobody comes near."""
+"""How many removed ids are kept to prevent reuse. Each removal is manual, so no cluster gets near this."""
 MAX_DELETED_TOPICS = 10_000
 """Deleted topics that are remembered: a node that was down meanwhile removes their files when it is back."""
 
@@ -94,7 +94,7 @@ class StaleMove(KafkaError):
 
 
 class StaleIncarnation(KafkaError):
-    """The node has registered anew since, or was never registered."""
+    """The node has registered again since, or was never registered."""
 
     code = ErrorCode.STALE_BROKER_EPOCH
 
@@ -106,7 +106,7 @@ class NodeNotRegistered(KafkaError):
 
 
 class NodeRemoved(KafkaError):
-    """The node was removed from the cluster; its id isn't taken again."""
+    """The node was removed from the cluster; its id isn't reused."""
 
     code = ErrorCode.BROKER_ID_NOT_REGISTERED
 
@@ -143,14 +143,14 @@ class ClusterImage:
         self.next_producer_id = 0
         self.nodes: dict[int, NodeImage] = {}
         self.removed_nodes: set[int] = set()
-        """Ids of nodes that were removed: none comes back, since it would vote with what it has forgotten."""
+        """Ids of removed nodes. They can't return, because they would have forgotten their earlier votes."""
         self.topics: dict[bytes, TopicImage] = {}
         self.topics_by_name: dict[str, TopicImage] = {}
         self.deleted_topics: dict[bytes, None] = {}
         """Ids of the topics that were deleted last, in that order. Their files may be removed. Those of any other topic
         that isn't in the image are kept: the image may be an older copy."""
         self.node_configs: dict[str, dict[str, str]] = {}
-        """Configs by node id in digits; "" are those of all nodes."""
+        """Configs by node id as a string. The key "" holds those for all nodes."""
         self.partition_count = 0
         self.sealed_segment_count = 0
         self.led_counts: Counter[int] = Counter()
@@ -182,7 +182,7 @@ class ClusterImage:
         self._subscribers.append(callback)
 
     def unsubscribe(self, callback: Subscriber) -> None:
-        """Call that back no more."""
+        """Remove a callback."""
         self._subscribers.remove(callback)
 
     def apply_entry(self, index: int, term: int, payload: bytes) -> Any:
@@ -207,7 +207,7 @@ class ClusterImage:
         return self.apply(index, command)
 
     def apply(self, index: int, command: Command) -> Any:
-        """Apply a command; give its result. Raises the KafkaError by which it is refused.
+        """Apply a command and return its result. Raises a KafkaError if it is refused.
 
         Results: RegisterNode its incarnation; CreateTopic, CreatePartitions and DeleteTopic the TopicImage;
         RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the segment's new facts, or None
@@ -220,7 +220,7 @@ class ClusterImage:
             try:
                 callback(index, command, result)
             except Exception:
-                # the command has taken effect on all nodes, whatever this one makes of it
+                # the command has taken effect on all nodes, even if a subscriber fails here
                 logger.exception("applying command %d (%s) failed on this node", index, type(command).__name__)
         return result
 
@@ -234,13 +234,13 @@ class ClusterImage:
 
     @classmethod
     def restore(cls, snapshot: bytes) -> ClusterImage:
-        """The image that a snapshot was taken of. Raises UnreadableSnapshot."""
+        """Create an image from a snapshot. Raises UnreadableSnapshot."""
         image = cls()
         image.load(snapshot)
         return image
 
     def load(self, snapshot: bytes) -> None:
-        """Become the image that a snapshot was taken of; the subscribers stay. Raises UnreadableSnapshot."""
+        """Replace this image's contents with a snapshot, keeping the subscribers. Raises UnreadableSnapshot."""
         at_once(self.load_in_steps(snapshot))
 
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
@@ -306,7 +306,7 @@ class ClusterImage:
         return topic
 
     def _share(self, numbers: Iterable[int]) -> tuple[int, ...]:
-        """One tuple for all who hold the same numbers: 20,000 partitions have few different sets of nodes."""
+        """Intern a tuple of node ids: even 20,000 partitions have only a few distinct ones."""
         wanted = tuple(numbers)
         return self._shared.setdefault(wanted, wanted)
 
@@ -398,15 +398,15 @@ class ClusterImage:
     def _first_epoch(self, index: int) -> int:
         """The leader epoch of partitions that the command ``index`` creates: above that of any deleted partition.
 
-        librdkafka goes by a topic's name. It believes no leader whose epoch is below one that it has seen. An epoch
-        rises by one with a command, so none is above the index of the last command.
+        librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one it has seen. A command
+        raises an epoch by at most one, so no epoch exceeds the index of the last command.
         """
         return min(index, HIGHEST_FIRST_EPOCH) if self.deleted_topics else FIRST_EPOCH
 
     def _new_partitions(self, wanted: list[NewPartition], first_epoch: int) -> list[PartitionImage]:
         if not wanted:
             raise InvalidPartitions("at least one partition is needed")
-        # thousands of partitions are on few different sets of nodes: each set is looked at once
+        # thousands of partitions share a few node sets, so each set is checked once
         places: dict[tuple[tuple[int, ...], tuple[int, ...]], _Place] = {}
         added = []
         for each in wanted:

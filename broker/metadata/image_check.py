@@ -1,4 +1,4 @@
-"""Whether a cluster image agrees with itself: what every sequence of commands must leave true."""
+"""The invariants of a cluster image, which must hold after any sequence of commands."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def check_partition(partition: PartitionImage, image: ClusterImage, name: str) -
     for before, after in zip(partition.sealed, chain[1:], strict=True):
         where = f"{name}: segment {after.id}"
         assert after.id > before.id, f"{where} follows {before.id}"
-        # where compaction has left nothing of a segment, the next one doesn't follow on the one before
+        # a segment that compaction has emptied leaves a gap in the chain
         is_next = after.id == before.id + 1
         assert after.first_offset == before.end_offset or (not is_next and after.first_offset > before.end_offset), (
             f"{where} doesn't begin where {before.id} ends"

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.commands import CompactSegment, RolloverReason, Ro
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
-"""After these even the same leader gets a new epoch: what it had beyond the seal is gone, and clients must notice."""
+"""After these even the same leader gets a new epoch: its data beyond the seal is gone, and clients must notice."""
 
 Address = tuple[str, int]
 
@@ -42,7 +42,7 @@ class RolledOver(NamedTuple):
 class PartitionImage:
     """A partition's chain of segments, oldest first; the last one is open.
 
-    ``member_incarnations`` belong to ``open.members``, in their order: those that the nodes had when it was opened.
+    ``member_incarnations`` holds the incarnation of each of ``open.members`` at the time the segment was opened.
     """
 
     assigned: tuple[int, ...]
@@ -57,7 +57,7 @@ class PartitionImage:
     ) -> RolledOver:  # fmt: skip
         """Seal the open segment with the command's facts, which have been checked, and open the next.
 
-        One without records isn't kept in the chain where another node leads on: idle partitions move now and then.
+        An empty segment is dropped from the chain if the leader changes, because idle partitions move now and then.
         """
         old = self.open
         sealed = SealedSegment(
@@ -88,7 +88,7 @@ class PartitionImage:
         return RolledOver(sealed, opened)
 
     def move_log_start(self, log_start_offset: int) -> tuple[SealedSegment, ...]:
-        """Raise the log start; give the sealed segments that are thereby dropped."""
+        """Advance the log start, and return the sealed segments that this drops."""
         self.log_start_offset = max(self.log_start_offset, log_start_offset)
         count = bisect_right(self.sealed, self.log_start_offset, key=attrgetter("end_offset"))
         dropped = tuple(self.sealed[:count])
@@ -96,7 +96,7 @@ class PartitionImage:
         return dropped
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:
-        """Take over the command's facts, which have been checked; None where they say that nothing is left."""
+        """Apply the command's validated facts. Returns None if nothing is left of the segment."""
         if not command.size_bytes:
             del self.sealed[place]
             return None
@@ -113,7 +113,7 @@ class PartitionImage:
 
 @dataclass(slots=True)
 class TopicImage:
-    """A topic: its configs are those that were set on it, its partitions are known by their place in the list."""
+    """A topic, with its config overrides and its partitions in index order."""
 
     id: bytes
     name: str

@@ -1,4 +1,4 @@
-"""Which nodes partitions and segments go to: round the ring of live nodes. Decides, never does."""
+"""Decides which nodes get partitions and segments, round-robin over the live nodes. No I/O."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ DRAINING = "node.draining"
 def places_of_new_topic(
     image: ClusterImage, led_counts: Counter[int], topic_id: bytes, replicas: int, partitions: int
 ) -> list[list[int]]:
-    """Each partition's nodes: on round the ring, from the node that leads least; the id decides a tie.
+    """Assign nodes round-robin, starting with the node that leads the fewest partitions. The id breaks ties.
 
-    ``led_counts`` says how many partitions each node leads, and is raised by these. Raises InvalidReplicationFactor.
+    ``led_counts`` says how many partitions each node leads, and is updated. Raises InvalidReplicationFactor.
     """
     ring = _live_ring(image)
     if replicas > len(ring):
@@ -46,7 +46,7 @@ def places_of_new_topic(
 
 
 def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int) -> list[list[int]]:
-    """Each new partition's nodes: on round the ring from where the topic's first ones were placed.
+    """Assign nodes to new partitions, continuing the topic's round-robin order.
 
     Raises InvalidReplicationFactor or InvalidReplicaAssignment.
     """
@@ -80,14 +80,14 @@ def checked_nodes(index: int, nodes: Sequence[int], image: ClusterImage) -> list
 
 
 def next_round_the_ring(image: ClusterImage, node_id: int) -> list[int]:
-    """The nodes that lead a partition's next segments, in their order: the node itself comes last, if it is one."""
+    """The next leaders of a partition, in rotation order. The node itself comes last, if it is eligible."""
     return sorted(_takers(image), key=lambda other: (other <= node_id, other))
 
 
 def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index: int) -> list[int]:
-    """The nodes that may take over a partition from one that hands on many, in their order.
+    """The candidates to take over a partition from a node that is handing over many, best first.
 
-    Each partition has an order of its own: else all of them would go to the next node.
+    Each partition gets a different order. Otherwise all of them would go to the next node.
     """
     others = [other for other in _takers(image) if other != node_id]
     start = (int.from_bytes(topic_id[:4]) + index) % len(others) if others else 0
@@ -95,7 +95,7 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
 
 
 def is_draining(image: ClusterImage, node_id: int) -> bool:
-    """Whether the node is to lead nothing new."""
+    """Whether the node should get nothing new to lead."""
     configs = image.node_configs
     text = configs.get(str(node_id), {}).get(DRAINING) or configs.get(ALL_NODES, {}).get(DRAINING)
     return text is not None and Boolean().parse(text)
@@ -115,7 +115,7 @@ def takers_of_segment(
 ) -> list[int]:
     """The live nodes that could hold a sealed segment, too, the best first.
 
-    They take turns, segment by segment. Those of a compacted topic go to its leader alone, which needs all of them.
+    They take turns, segment by segment. A compacted topic's segments go only to its leader, which needs them all.
     """
     ring = [node.id for node in image.live_nodes if node.id not in facts.members]
     if COMPACT in topic.configs.get("cleanup.policy", ""):
@@ -133,6 +133,6 @@ def _live_ring(image: ClusterImage) -> list[int]:
 
 
 def _placed(ring: Sequence[int], start: int, replicas: int, partitions: range) -> list[list[int]]:
-    """Those of partition 0 stand in the ring from ``start`` on, each next one begins one on."""
+    """Place partition 0 at ``start`` in the ring, and each further partition one step later."""
     places = [[ring[(place + k) % len(ring)] for k in range(replicas)] for place in range(len(ring))]
     return [places[(start + index) % len(ring)] for index in partitions]

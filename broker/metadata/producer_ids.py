@@ -1,4 +1,4 @@
-"""Producer ids for InitProducerId: taken from blocks that the metadata log gives out, so that none comes twice."""
+"""Producer ids for InitProducerId. The metadata log allocates them in blocks, so that each is unique."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-#: Ids of a block, as in Kafka: one proposal for a thousand producers. What a node hasn't used at its stop is lost.
+#: The block size, as in Kafka: one proposal per thousand producers. Unused ids are lost when the node stops.
 BLOCK_SIZE = 1000
 
-#: Gets a number of ids; returns the first of as many that nobody has had.
+#: Allocates a number of unused ids, and returns the first.
 Allocate = Callable[[int], Coroutine[Any, Any, int]]
 
 
@@ -24,14 +24,14 @@ class ProducerIds:
         self._lock = asyncio.Lock()
 
     def take(self) -> int | None:
-        """An id of the present block; None if it is used up."""
+        """An id of the current block; None if it is used up."""
         if self._next == self._end:
             return None
         self._next += 1
         return self._next - 1
 
     async def next(self, allocate: Allocate) -> int:
-        """An id, from a new block if it must be. Raises the KafkaError by which the block was refused."""
+        """The next id, from a new block if needed. Raises a KafkaError if the allocation is refused."""
         while True:
             producer_id = self.take()
             if producer_id is not None:

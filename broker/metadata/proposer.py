@@ -1,4 +1,4 @@
-"""The way into the metadata log: commands are proposed here, and answered once the cluster image has them."""
+"""The entry point to the metadata log: proposes commands, and returns once the image has applied them."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from walrusmq.broker.runtime.turns import Turns, batches
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
 
-#: Commands that are proposed in one turn of the event loop, since checking and writing one takes some 50 µs.
+#: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_TURN = 50
 
 
 class Proposer:
-    """Has the metadata log take commands. Used on the event loop.
+    """Proposes commands to the metadata log. Used on the event loop.
 
-    ``others_have_applied`` waits until the other live nodes have applied what this one has: what a client is told then
-    holds on whichever node it asks next. It gives up on a node that lags by more than a fraction of a second.
+    ``others_have_applied`` waits until the other live nodes have applied what this one has, so that a client sees its
+    change on any of them. It gives up on a node that lags by more than a fraction of a second.
     """
 
     log: MetadataLog
@@ -38,14 +38,14 @@ class Proposer:
         return self.log.leader
 
     async def propose(self, command: Any) -> Any:
-        """Have the metadata log take a command; returns what applying it gave.
+        """Propose a command, and return the result of applying it.
 
         Raises the KafkaError with which the image refused it, or one that says that its outcome is unknown.
         """
         return await self.log.propose(encode_command(command, self._image.feature_level))
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
-        """The lock of one resource's configs: a change is planned by what is there, so no other may come in between."""
+        """The lock for one resource's configs. A change builds on the current values, so changes can't overlap."""
         key = resource_type, resource_name
         lock = self._config_locks.get(key)
         if lock is None:
@@ -58,8 +58,8 @@ async def propose_each(
 ) -> list[Any]:
     """Propose all, in order and without waiting for outcomes in between.
 
-    Returns what applying each gave, or its KafkaError.
-    A command whose outcome is unknown after ``timeout_ms`` gets RequestTimedOut, and may still take effect.
+    Returns each command's result, or its KafkaError. A command whose outcome is unknown after ``timeout_ms`` gets
+    RequestTimedOut, and may still take effect.
     """
     if not commands:
         return []

@@ -114,7 +114,7 @@ class SavedImage:
 
 
 class DecodedImage(NamedTuple):
-    """What a snapshot holds, as the image holds it; ``shared`` are the sets of nodes, each once."""
+    """A snapshot's contents, in the image's own types. ``shared`` holds the interned node sets."""
 
     applied_index: int
     feature_level: int

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 
 ID_BYTES = 16
-#: The first six bits of an id whose text, in URL-safe base64, begins with a dash: command lines take it for a flag.
+#: The first six bits of an id whose text, in URL-safe base64, begins with a dash: command lines mistake it for a flag.
 DASH_BITS = 0b111110
 
 
 def new_topic_id() -> bytes:
-    """A random UUID (version 4), which is none of those that Kafka reserves."""
+    """A random UUID (version 4), never one that Kafka reserves."""
     while True:
         value = bytearray(os.urandom(ID_BYTES))
         value[6] = value[6] & 0x0F | 0x40

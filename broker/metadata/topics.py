@@ -1,4 +1,4 @@
-"""What a new topic must be like: legal names, collisions, placement, configs. Decides, never does."""
+"""Validates and plans new topics: names, collisions, placement and configs. No I/O."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ if TYPE_CHECKING:
 
 #: Kafka's limit: a folder's name must hold the topic's, a dash and the partition.
 MAX_NAME_LENGTH = 249
-#: Kafka's limit for one CreateTopics request: what is created at once is applied at once.
+#: Kafka's limit for one CreateTopics request: everything in it is applied together.
 MAX_PARTITIONS_PER_REQUEST = 10_000
 #: Kafka's limit for what one request adds to its metadata log: a record for each topic, partition and topic setting.
 MAX_RECORDS_PER_REQUEST = 10_000
-#: In a request: as many partitions or replicas as the node's settings say (KIP-464).
+#: In a request, this asks for the node's default number of partitions or replicas (KIP-464).
 DEFAULT_COUNT = -1
 
-#: Kafka's name for its metadata log: no topic may have it, since tools take it for that.
+#: Kafka's name for its metadata log: no topic may have it, since tools treat it specially.
 METADATA_LOG_NAME = "__cluster_metadata"
-#: The topics that coordinators keep their state in. They make them themselves, with partition counts of their own.
+#: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
 OFFSETS_TOPIC = "__consumer_offsets"
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, "__transaction_state", "__share_group_state"))
 
@@ -49,7 +49,7 @@ _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
 
 def is_internal(name: str) -> bool:
-    """Whether clients are told that the topic isn't a user's."""
+    """Whether the topic is reported to clients as internal."""
     return name in INTERNAL_TOPICS
 
 
@@ -72,7 +72,7 @@ def validate_topic_name(name: str) -> None:
 
 
 def missing_topic(name: str) -> KafkaError:
-    """The error for a name that no topic has: InvalidTopic if none may have it, else UnknownTopicOrPartition."""
+    """The error for a missing topic: InvalidTopic if the name is illegal, else UnknownTopicOrPartition."""
     try:
         validate_topic_name(name)
     except InvalidTopic as error:
@@ -107,9 +107,10 @@ def check_command_total(commands: Iterable[CreateTopic]) -> None:
 
 
 class TopicPlanner:
-    """Turns wishes for topics into commands, each against the image as it is when the planner is asked.
+    """Turns requested topics into commands, based on the current image.
 
-    Topics of one request aren't checked against each other: Kafka creates both ``a.b`` and ``a_b`` for one that asks.
+    Topics of one request aren't checked against each other: Kafka creates both ``a.b`` and ``a_b`` if they come
+    together.
     """
 
     __slots__ = ("_image", "_led_counts", "_names_by_metric_name", "_settings")
@@ -117,7 +118,7 @@ class TopicPlanner:
     def __init__(self, image: ClusterImage, settings: Settings) -> None:
         self._image = image
         self._settings = settings
-        #: How many partitions each node leads, with those that have been planned.
+        #: How many partitions each node leads, including planned ones.
         self._led_counts = image.led_counts.copy()
         self._names_by_metric_name: dict[str, str] | None = None
 
@@ -125,7 +126,7 @@ class TopicPlanner:
         """The command that creates the topic.
 
         Raises InvalidTopic, InvalidRequest, TopicAlreadyExists, InvalidConfig, InvalidReplicationFactor,
-        InvalidPartitions or InvalidReplicaAssignment; of several faults, the one that Kafka names first.
+        InvalidPartitions or InvalidReplicaAssignment, in the order in which Kafka checks them.
         """
         self._check_name(wanted.name)
         configs = _checked_configs(wanted.configs, self._settings)
@@ -191,7 +192,7 @@ class TopicPlanner:
 
 
 def _checked_configs(configs: Iterable[CreatableTopicConfig], settings: Settings) -> list[NamedValue]:
-    """The configs by name, each once: of one that is given twice, the last counts, as in Kafka."""
+    """The configs by name. For a duplicate, the last value wins, as in Kafka."""
     values: dict[str, str] = {}
     for config in configs:
         if config.value is None:

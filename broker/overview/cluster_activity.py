@@ -1,4 +1,4 @@
-"""How far all partitions and groups of the cluster are, as its nodes last told."""
+"""The offsets of all partitions and groups in the cluster, as last reported by its nodes."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.own_activity import OwnActivity
 
 PATIENCE_MS = 900
-"""A node that hasn't answered by then counts as silent; what it told before still stands."""
+"""A node that takes longer to respond counts as silent. Its previous report stays in use."""
 
 
 class OpenEnd(NamedTuple):
-    """How far an open segment is."""
+    """The current end of an open segment."""
 
     segment_id: int
     high_watermark: int
@@ -55,7 +55,7 @@ class ClusterActivity:
         own: OwnActivity,
         ask: Callable[[int, Any, float], Awaitable[Any]],
     ) -> None:
-        """``own`` answers for this node, ``ask`` has another one answer a request."""
+        """``own`` answers for this node, ``ask`` sends a request to another one."""
         self._me = me
         self._image = image
         self._own = own
@@ -63,7 +63,7 @@ class ClusterActivity:
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
         """By topic id and partition. Partitions that nobody has used aren't there."""
         self.nodes: dict[int, DescribeActivityResponse] = {}
-        """What each live node told last."""
+        """Each live node's last report."""
         self.silent: dict[int, str] = {}
         """The live nodes that didn't answer the last time, and why."""
 
@@ -84,7 +84,7 @@ class ClusterActivity:
         return changed
 
     def end_of(self, topic: TopicImage, index: int) -> OpenEnd:
-        """How far a partition is. Until its leader has told, it is where its open segment begins."""
+        """A partition's end. Until its leader has reported, this is the start of its open segment."""
         opened = topic.partitions[index].open
         told = self._ends.get(topic.id, {}).get(index)
         if told is not None and told.segment_id == opened.id:

@@ -1,4 +1,4 @@
-"""Whether the cluster is well, in sentences: what is wrong, and what to do."""
+"""Describes the cluster's health: what is wrong, and what to do."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 LITTLE_FREE_BYTES = 1 << 30
-"""A disk with less room is worth a look."""
+"""A disk with less free space gets a warning."""
 FULL_BYTES = 4 << 20
 """With less room, a full disk is the reason why a node refuses writes."""
 MAX_SIMILAR_LINES = 3
 
 
 def problems(image: ClusterImage, activity: ClusterActivity, controller: int) -> list[str]:
-    """What keeps clients from something, the worst first; none: the cluster is well."""
+    """Problems that affect clients, worst first. Empty if the cluster is healthy."""
     found = []
     if controller == NOBODY:
         found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
@@ -36,7 +36,7 @@ def problems(image: ClusterImage, activity: ClusterActivity, controller: int) ->
 
 
 def warnings(activity: ClusterActivity, lags: list[Lag]) -> list[str]:
-    """What a person should look at though all clients are served."""
+    """Problems that need attention, but don't affect clients."""
     found = []
     for node_id, told in activity.nodes.items():
         if told.free_disk_bytes < LITTLE_FREE_BYTES:

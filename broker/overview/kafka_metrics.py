@@ -96,7 +96,7 @@ class KafkaMetrics:
         self._samples[metric].append(f"{metric.name}{{{labels}}} {value}\n" if labels else f"{metric.name} {value}\n")
 
     def _take_room(self, kind: str, wanted: int) -> int:
-        """How many of so many partitions may have series."""
+        """Reserve series for these partitions, and return how many fit."""
         given = min(wanted, self._room[kind])
         self._room[kind] -= given
         self._left_out[kind] += wanted - given
@@ -127,7 +127,7 @@ class KafkaMetrics:
             yield
 
     def _add_segments(self, topic: TopicImage) -> Steps[None]:
-        """What a topic has in open and sealed segments, and in those that nobody can read now."""
+        """Add a topic's totals for open, sealed and unavailable segments."""
         held = {state: [0, 0, 0] for state in ("open", "sealed", "unavailable")}
         live = {node.id for node in self._image.live_nodes}
 
@@ -163,7 +163,7 @@ class KafkaMetrics:
             for place, (index, offset) in enumerate(zip(committed.indexes, committed.offsets, strict=True)):
                 if index >= len(topic.partitions):
                     continue
-                # a group may have committed more than the partition's leader had when it told how far it was
+                # a commit may be newer than the leader's last report
                 lag = max(0, self._activity.high_watermark(topic, index) - offset)
                 lag_sum += lag
                 if place < room:
@@ -177,5 +177,5 @@ class KafkaMetrics:
 
 
 def escaped(value: str) -> str:
-    """A label's value as Prometheus' text format wants it."""
+    """Escape a label value for Prometheus' text format."""
     return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')

@@ -21,14 +21,14 @@ T = TypeVar("T")
 
 MAX_RECORDS = 20
 MAX_PARTITIONS = 64
-"""Of a topic with more, only the first ones are read."""
+"""Only this many partitions of a topic are read."""
 MAX_READ_BYTES = 8 << 20
-"""Keys and values that are read for one answer. What comes after that isn't shown."""
+"""The limit on key and value bytes read for one response. The rest isn't shown."""
 MAX_CHARACTERS = 1_000
-"""Of each key and value in the answer."""
+"""Each key and value is truncated to this length."""
 PATIENCE_S = 10.0
 FORWARDED = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
-"""Headers by which a proxy tells that it asks for somebody else."""
+"""Headers that mark a request as forwarded by a proxy."""
 
 
 def may_read(request: HttpRequest) -> bool:
@@ -60,7 +60,7 @@ class LastRecords:
 
 
 def _on_thread(work: Callable[[], T]) -> asyncio.Future[T]:
-    """Have a thread do this. It never keeps the process from ending."""
+    """Run this in a thread that never stops the process from exiting."""
     outcome: Future[T] = Future()
     outcome.set_running_or_notify_cancel()
 

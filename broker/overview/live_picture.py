@@ -1,4 +1,4 @@
-"""The picture of the cluster that open pages show: once as a whole, and then each second what has changed."""
+"""The cluster state that open pages show. It is sent in full once, then as changes every second."""
 
 from __future__ import annotations
 
@@ -42,16 +42,16 @@ TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
 MAX_PARTITIONS = 5_000
-"""Partitions in a picture; of more topics the page tells the number."""
+"""The limit on partitions in a picture. Further topics are only counted."""
 MAX_GROUPS = 500
 NOTHING = -2
-"""The number of the picture that a new viewer has: no change fits it."""
+"""A new viewer's picture number. No change applies to it."""
 
 
 class LivePicture:
-    """Shared by all who look: the nodes are asked once for all of them, and only while there is somebody.
+    """Shared by all viewers. The nodes are polled once for all of them, and only while there are any.
 
-    Whoever is too slow for a change gets the whole picture again.
+    A viewer that misses a change gets the whole picture again.
     """
 
     def __init__(
@@ -75,7 +75,7 @@ class LivePicture:
         self._controller = controller
         self.viewers = 0
         self._number = 0
-        """Of the present picture."""
+        """The number of the current picture."""
         self._change = b""
         """What has changed since the picture before."""
         self._is_next = asyncio.Event()
@@ -83,11 +83,11 @@ class LivePicture:
         self._one_by_one = asyncio.Lock()
         self._ticking: asyncio.Task[None] | None = None
         self._topics: dict[bytes, Any] = {}
-        """The image's table of topics that the picture is of: after a restored snapshot there is another one."""
+        """The topic table that the picture was built from. Restoring a snapshot replaces it."""
         self._shown: dict[bytes, None] = {}
         """The topics in the picture."""
         self._has_other_topics = False
-        """Whether topics have come, gone or been configured since the last picture."""
+        """Whether topics were created, deleted or reconfigured since the last picture."""
         self._touched: dict[bytes, set[int]] = {}
         """Partitions whose chains have changed since the last picture."""
         self._groups: dict[str, Json] = {}
@@ -120,7 +120,7 @@ class LivePicture:
                 await self.stop()
 
     async def stop(self) -> None:
-        """Ask the nodes no more."""
+        """Stop polling the nodes."""
         ticking, self._ticking = self._ticking, None
         if ticking is not None:
             self._image.unsubscribe(self._follow)
@@ -188,7 +188,7 @@ class LivePicture:
         return _event("picture", f'{json.dumps(facts, separators=(",", ":"))[:-1]},"topics":{{{",".join(topics)}}}}}')
 
     def _facts(self) -> Json:
-        """What is sent each time, since it is small."""
+        """The small values, which are sent every time."""
         image, activity, controller = self._image, self._activity, self._controller()
         return {
             "time": time(),
@@ -231,7 +231,7 @@ class LivePicture:
         return gone | {name: group for name, group in groups.items() if before.get(name) != group}
 
     def _choose_topics(self) -> None:
-        """Take as many topics into the picture as it may have."""
+        """Choose as many topics as fit in the picture."""
         self._topics, self._has_other_topics = self._image.topics, False
         self._touched.clear()
         self._shown.clear()
@@ -261,11 +261,11 @@ class LivePicture:
 
 
 def client_address(image: ClusterImage, node_id: int) -> str:
-    """Where clients reach a node, as they take it."""
+    """A node's client address, as a string."""
     node = image.nodes.get(node_id)
     return ",".join(str(Address(*address)) for address in node.listeners.values()) if node is not None else ""
 
 
 def _event(name: str, data: str) -> bytes:
-    """An event as the browser's EventSource takes it. JSON has no line breaks."""
+    """Format an event for the browser's EventSource. The JSON has no line breaks."""
     return f"event: {name}\ndata: {data}\n\n".encode()

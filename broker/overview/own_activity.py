@@ -1,4 +1,4 @@
-"""What this node tells others about its partitions and groups."""
+"""Reports this node's partitions and groups to other nodes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from walrusmq.consensus.transport.hello import Peer
 
 MAX_GROUPS = 1_000
-"""Groups that one answer tells of."""
+"""The limit on groups in one response."""
 MAX_GROUP_OFFSETS = 50_000
 """Their committed offsets and members, all together."""
 
@@ -59,7 +59,7 @@ class OwnActivity:
         self._warnings = warnings
 
     def answers(self) -> dict[type, Answer]:
-        """What is answered here, by request."""
+        """The handlers, by request type."""
 
         async def activity(request: DescribeActivityRequest, peer: Peer) -> DescribeActivityResponse:
             return await self.describe()
@@ -74,7 +74,7 @@ class OwnActivity:
         return await describe_record_times(request, self._node)
 
     async def describe(self) -> DescribeActivityResponse:
-        """How far this node's partitions and groups are now."""
+        """Report the current offsets of this node's partitions and groups."""
         store, metrics = self._store, self._listener.metrics
         described = DescribeActivityResponse(
             version=walrusmq.__version__,
@@ -100,7 +100,7 @@ class OwnActivity:
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:
-                continue  # another node has begun to coordinate it, and tells of it
+                continue  # another node now coordinates it, and reports it
             room -= len(activity.members) + sum(len(each.indexes) for each in activity.committed)
             if len(described.groups) == MAX_GROUPS or room < 0:
                 described.groups_left_out = len(groups) - len(described.groups)

@@ -1,7 +1,7 @@
 """The page for browsers: three static files, and the events that keep it up to date.
 
-A browser runs what other sites send it, and can reach this node from inside a firewall. So the pages only answer to
-names that are known to be this cluster's: a site that has its own name lead here (DNS rebinding) learns nothing.
+A browser runs code from other sites, and can reach this node from inside a firewall. So the pages only answer to names
+that are known to be this cluster's: a site that points its own name at this node (DNS rebinding) learns nothing.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.own_activity import OwnActivity
 
 MAX_VIEWERS = 16
-"""Open pages. Others get an answer that says so; probes and scrapes keep their connections."""
+"""The limit on open pages. Further ones get an error, so that probes and scrapes can still connect."""
 MAX_WAITING = 16
 """Clients that wait for the same page. Some pages take seconds, and must leave connections for probes."""
 STATIC = {
@@ -67,7 +67,7 @@ class OverviewPages:
             node.me, node.image, node.settings, new_activity(), self._lag, node.turns, lambda: node.proposer.log.leader
         )
         self._scraped = new_activity()
-        """The picture counts what has changed since it asked last, so scrapes ask for themselves."""
+        """Scrapes poll separately, because the picture tracks changes since its own last poll."""
         self._scrapes = SharedWork()
         self._last_records = LastRecords()
         self._waiting: Counter[str] = Counter()

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
 
 MAX_SEALED_SHOWN = 40
-"""The newest sealed segments of a partition are drawn one by one. Of the others the page gets the sums."""
+"""The newest sealed segments of a partition are drawn one by one. Older ones are sent as totals."""
 MAX_PARTITIONS_OF_TOPIC = 1_000
 
 Json = dict[str, Any]

@@ -4,8 +4,8 @@
 - ``monitor`` finds segments that are full or old, and applies retention. ``cleaner`` and ``compaction_rounds`` compact,
   once ``gathering`` has brought all segments of a partition to its leader.
 - ``rollovers`` seals the open segment and picks the node that leads the next one. ``hand_overs`` sends that node the
-  batches that waited meanwhile. ``requested_rollovers`` has the rollovers that a person asks for. ``rebalancing`` asks
-  for some after nodes have come or gone.
-- ``emptying`` and ``segment_copies`` move all to other nodes before this one leaves the cluster.
+  batches that waited meanwhile. ``requested_rollovers`` has the rollovers that an operator requests. ``rebalancing``
+  asks for some after nodes have joined or left.
+- ``emptying`` and ``segment_copies`` move everything to other nodes before this one leaves the cluster.
 - ``remote_reads`` reads segments that other nodes hold. ``segments_for_others`` answers such requests.
 """

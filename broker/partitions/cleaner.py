@@ -27,14 +27,14 @@ logger = logging.getLogger("walrusmq.cleaner")
 
 T = TypeVar("T")
 
-#: The least time between two looks for work, whatever ``log.cleaner.backoff.ms`` says.
+#: The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says.
 SHORTEST_BACKOFF_S = 0.01
 #: How long a partition that couldn't be compacted is left alone.
 FAILED_AGAIN_S = 60.0
 
 
 class Cleaner:
-    """Looks for something to compact each ``log.cleaner.backoff.ms``."""
+    """Checks for partitions to compact every ``log.cleaner.backoff.ms``."""
 
     def __init__(
         self,
@@ -58,14 +58,14 @@ class Cleaner:
         self._rounds: CompactionRounds | None = None
         self._failed_until_s: dict[Partition, float] = {}
         self._waiting: set[Partition] = set()
-        """Those of which the log has told that they wait for a node that is down."""
+        """The partitions that were already logged as waiting for a dead node."""
 
     def start(self) -> None:
-        """Begin to look."""
+        """Start the periodic check."""
         self._task = asyncio.create_task(self._run(), name="cleaner")
 
     async def stop(self) -> None:
-        """Leave a round that is under way where it is, and do nothing more."""
+        """Abandon the current round, and stop."""
         await end_task(self._task)
         if self._rounds is not None:
             await self._rounds.stop()
@@ -73,7 +73,7 @@ class Cleaner:
     async def compact_all(self) -> None:
         """Compact every partition that has new sealed segments, however small a share of it they are.
 
-        Raises what stops a partition from being compacted.
+        Raises the error if a partition can't be compacted.
         """
         async with self._is_at_work:
             for partition, rules in self._compacted():
@@ -98,7 +98,7 @@ class Cleaner:
             await self._compact(wanted)
 
     def _compacted(self) -> Iterator[tuple[Partition, Compaction]]:
-        """The partitions whose topics ask for compaction, but for those that have failed lately."""
+        """The partitions of compacted topics, except those that failed recently."""
         now_s = self._clock.monotonic()
         for partition in self._led:
             rules = partition.config.compaction
@@ -108,7 +108,7 @@ class Cleaner:
                 yield partition, rules
 
     def _is_whole(self, partition: Partition) -> bool:
-        """Whether all sealed segments are here: else other nodes send theirs (see `gathering`)."""
+        """Whether all sealed segments are here. If not, other nodes send theirs (see `gathering`)."""
         elsewhere = [facts for facts in partition.chain.sealed if not self._store.holds(facts)]
         down = {node for facts in elsewhere for node in facts.members if not self._image.is_live(node)}
         if not down:
@@ -141,7 +141,7 @@ class Cleaner:
         return self._rounds
 
     async def _tried(self, partition: Partition, work: Awaitable[T]) -> T | None:
-        """What ``work`` gives; None where it fails: then the partition is left alone for a while."""
+        """Return the result of ``work``. If it fails, return None and skip the partition for a while."""
         try:
             return await work
         except Exception as error:

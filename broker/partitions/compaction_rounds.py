@@ -1,6 +1,6 @@
-"""Rounds of compaction over one partition: which are due, and the steps of one, on a thread beside all other work.
+"""Compaction rounds for a partition: decides when one is due, and runs it on a background thread.
 
-What a round writes counts once the metadata log has recorded it, segment by segment, so that it may end at any moment.
+Each rewritten segment takes effect once the metadata log records it, so a round can be interrupted at any moment.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class DueRound(NamedTuple):
 
 
 class _SegmentsGone(Exception):
-    """Retention or a deletion was faster: the round ends, and the next one begins with what is there then."""
+    """Retention or a deletion removed the segments first. The round ends, and the next one starts afresh."""
 
 
 class CompactionRounds:
@@ -66,18 +66,18 @@ class CompactionRounds:
         self._generations: dict[tuple[Partition, int], int] = {}
 
     async def stop(self) -> None:
-        """Leave a round that is under way where it is, and end the thread."""
+        """Abandon the current round, and stop the thread."""
         self._pace.stop()
         await self._run_aside(lambda: None)
         self._executor.shutdown()
 
     def forget_closed(self) -> None:
-        """Partitions that are gone aren't remembered."""
+        """Forget the partitions that are gone."""
         self._cleaned_offsets = {each: offset for each, offset in self._cleaned_offsets.items() if not each.is_gone}
         self._generations = {key: last for key, last in self._generations.items() if not key[0].is_gone}
 
     async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
-        """What is to be done for a partition, if anything is by now."""
+        """The round that is due for a partition, if any."""
         if not partition.chain.sealed:
             return None
         folder, now_ms = partition.log.folder, self._clock.now_ms()
@@ -97,7 +97,7 @@ class CompactionRounds:
         return DueRound(partition, rules, plan, cleaned_offset)
 
     async def run(self, due: DueRound) -> None:
-        """Compact a partition as far as the memory for its keys goes."""
+        """Compact a partition as far as its keys fit in memory."""
         partition = due.partition
         before = list(partition.chain.sealed)
         began_s = self._clock.monotonic()
@@ -155,7 +155,7 @@ class CompactionRounds:
         may_leave: bool,
     ) -> None:
         """Compact one segment. Raises _SegmentsGone."""
-        # a generation whose recording is uncertain may still come to count: its number isn't used again
+        # a generation with an unknown outcome may still take effect, so its number isn't reused
         key = partition, facts.id
         generation = self._generations[key] = max(self._generations.get(key, 0), facts.generation) + 1
         work = partial(files.compact, facts, newest, generation, may_leave=may_leave)
@@ -179,7 +179,7 @@ class CompactionRounds:
             raise _SegmentsGone from error
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
-        """Do what reads these segments. Raises _SegmentsGone if it fails because one of them isn't there any more."""
+        """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed."""
         try:
             return await self._run_aside(work)
         except FileNotFoundError as error:

@@ -1,4 +1,4 @@
-"""A node that is to leave the cluster hands on all that it leads and holds, as long as somebody asks for it."""
+"""Hands over a leaving node's partitions and segments, for as long as the removal keeps being requested."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.partitions")
 
 ASKED_FOR_S = 30.0
-"""It is given up when nobody has asked for so long: what has moved by then stays where it is."""
+"""The handover stops after this long without a request. Data that has already moved doesn't move back."""
 LOOK_AGAIN_S = 1.0
 ROLLOVERS_AT_ONCE = 50
 
@@ -49,16 +49,16 @@ class Emptying:
         self._problem: str | None = None
 
     async def stop(self) -> None:
-        """Give up what is under way."""
+        """Cancel the work in progress."""
         await end_task(self._task)
 
     @property
     def is_wanted(self) -> bool:
-        """Whether this node is to leave: it takes over nothing from others meanwhile."""
+        """Whether this node is leaving. If so, it accepts no partitions or segments from others."""
         return self._until_s > 0.0 and asyncio.get_running_loop().time() < self._until_s
 
     async def answer(self, request: EmptyNodeRequest, peer: Peer) -> EmptyNodeResponse:
-        """Begin, or go on, and say what is left."""
+        """Start or continue the handover, and report what is left."""
         self._until_s = asyncio.get_running_loop().time() + ASKED_FOR_S
         if self._task is None or self._task.done():
             logger.info("this node is leaving the cluster: handing over its partitions and segments")
@@ -82,7 +82,7 @@ class Emptying:
             await asyncio.sleep(LOOK_AGAIN_S)
 
     async def _hand_on_led(self) -> None:
-        """Have other nodes lead the next segments."""
+        """Roll this node's partitions over to other nodes."""
         led = [(topic.id, index) for topic, index, _ in self._image.partitions_led_by(self._me.node_id)]
         for keys in batches(led, ROLLOVERS_AT_ONCE):
             partitions = [partition for key in keys if (partition := self._led.get(*key)) is not None]
@@ -90,7 +90,7 @@ class Emptying:
                 await asyncio.wait([self._rollovers.begin(partition, "leaving") for partition in partitions])
 
     async def _hand_on_sealed(self) -> None:
-        """Copy the sealed segments of all partitions that others lead by now."""
+        """Copy the sealed segments of all partitions that others now lead."""
         me = self._me.node_id
         async for topic, index, partition in self._turns.each(list(self._image.partitions())):
             if partition.open.leader == me:

@@ -1,7 +1,7 @@
-"""At the start: has the metadata learn of segments that only this node's folders know.
+"""At startup, records the segments that exist on this node's disk but not in the metadata.
 
-There are such after an older copy of the metadata was restored, and in a data folder that was copied while a node used
-it: segments have been sealed and compacted since. This runs before any partition is opened.
+They appear after an older copy of the metadata was restored, and in a data folder that was copied while a node used it:
+segments have been sealed and compacted since. This runs before any partition is opened.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.partitions")
 
 MAX_FAILURES = 20
-"""Proposals of a partition that may fail, as during an election, before its segments are set aside."""
+"""How many proposals for a partition may fail, for example in an election, before its segments are set aside."""
 
 
 async def record_found_segments(
     me: Identity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings
 ) -> None:
-    """Look at each partition that this node leads."""
+    """Check each partition that this node leads."""
     for topic, index, partition in list(image.partitions_led_by(me.node_id)):
         may_be_replaced = is_compacted(topic, settings)
         if store.may_have_unrecorded(topic.id, index, partition.open, is_compacted=may_be_replaced):
@@ -48,13 +48,13 @@ async def record_found_segments(
 async def _record(
     me: Identity, topic: TopicImage, index: int, partition: PartitionImage, proposer: Proposer, store: SegmentStore
 ) -> None:
-    """Tell the metadata one fact after the other; each changes ``partition``. Raises KafkaError, OSError."""
+    """Propose one change at a time. Each updates ``partition``. Raises KafkaError, OSError."""
     count = failures = 0
     while (facts := await store.unrecorded(topic.name, topic.id, index, partition.sealed, partition.open)) is not None:
         try:
             await proposer.propose(_command(me, topic, index, partition, facts))
             count += 1
-        except KafkaError:  # it may have taken effect all the same: look again
+        except KafkaError:  # it may still have taken effect: check again
             failures += 1
             if failures == MAX_FAILURES:
                 raise

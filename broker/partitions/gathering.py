@@ -1,8 +1,8 @@
-"""Sealed segments of compacted partitions go to the leader: keys can be compared only where all of them are.
+"""Sends the sealed segments of compacted partitions to their leader, which needs all of them to compare keys.
 
-A topic can become compacted after its segments have gone round the nodes, and a partition moves when its node is
-drained. So each node sends what it holds of such a partition to the leader, as whole files (see `segment_copies`).
-The leader compacts it once they have all arrived.
+A topic can become compacted after its segments have spread across the nodes, and a partition moves when its node is
+drained. So each node sends what it holds of such a partition to the leader, as whole files (see `segment_copies`). The
+leader compacts it once they have all arrived.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cleaner")
 
 SHORTEST_PAUSE_S = 0.01
-"""The least time between two looks, whatever ``log.cleaner.backoff.ms`` says."""
+"""The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says."""
 
 
 class Gathering:
-    """Looks for something to send each ``log.cleaner.backoff.ms``."""
+    """Checks for segments to send every ``log.cleaner.backoff.ms``."""
 
     def __init__(
         self, me: Identity, settings: Settings, image: ClusterImage, turns: Turns, copies: Callable[[], SegmentCopies]
@@ -49,7 +49,7 @@ class Gathering:
         self._problem = ""
 
     def start(self) -> None:
-        """Begin to look."""
+        """Start the periodic check."""
         self._tasks.run(self._run(), "gathering")
 
     def send_now(self, partition: Partition) -> None:
@@ -60,7 +60,7 @@ class Gathering:
             self._tasks.run(sending, f"sending {partition} to its leader")
 
     async def stop(self) -> None:
-        """Leave a copy that is under way where it is, and send nothing more."""
+        """Abandon the current copy, and stop."""
         await self._tasks.end()
 
     async def _run(self) -> None:
@@ -80,7 +80,7 @@ class Gathering:
                 await self._send(topic, index, topic.partitions[index])
 
     async def _send(self, topic: TopicImage, index: int, partition: PartitionImage) -> None:
-        """Send the leader what this node holds. What can't be sent now is tried again with the next look."""
+        """Send this node's segments to the leader. Failures are retried at the next check."""
         me = self._me.node_id
         for facts in [facts for facts in partition.sealed if me in facts.members]:
             leader = partition.open.leader

@@ -1,6 +1,6 @@
-"""What waited for a partition while its segment was sealed goes to the node that leads the next one, in its order.
+"""Forwards the batches that queued up during a rollover to the new leader, in order.
 
-So does what clients send here in the moment after, before they know of the next leader.
+It also forwards batches that arrive just afterwards, before clients learn of the new leader.
 """
 
 from __future__ import annotations
@@ -31,19 +31,22 @@ logger = logging.getLogger("walrusmq.partitions")
 
 MAX_BATCHES = 1_000
 MAX_BYTES = 1 << 23
-"""What goes in one request, besides its first batch."""
+"""The limit on bytes in one request, not counting its first batch."""
 MAX_UNANSWERED = 16
-"""Requests about one partition that are under way at once."""
+"""The limit on requests in flight per partition."""
 TIMEOUT_MS = 5_000
 PASS_ON_S = 0.25
-"""How long a node takes records for a partition that it doesn't lead any more. Its answers name the next leader:
-librdkafka then goes there at once. Clients that only learn it from an error get one afterwards."""
+"""How long a node accepts records for a partition that it doesn't lead any more.
+
+Its answers name the next leader: librdkafka then goes there at once. Clients that only learn it from an error get one
+afterwards.
+"""
 MAX_PASSED_ON_BYTES = 1 << 25
-"""Of batches that the next leaders haven't answered. Past it clients are told to go there themselves."""
+"""The limit on unacknowledged forwarded bytes. Beyond it, clients are redirected to the new leader."""
 
 
 class Successor:
-    """The node that leads a partition now, for the node that led it until a moment ago."""
+    """A partition's new leader, as seen by the previous one."""
 
     __slots__ = ("applied_index", "error", "has_answered", "is_due", "leader", "partition", "unanswered", "waiting")
 
@@ -54,14 +57,14 @@ class Successor:
         self.waiting = deque(waiting)
         self.unanswered = 0
         self.has_answered = False
-        """Whether it has taken a request: until then it may not know yet that it leads, so the second one waits."""
+        """Whether it has accepted a request. Until then it may not know that it leads, so further requests wait."""
         self.is_due = False
         self.error: KafkaError | None = None
-        """Why it didn't take a request. All behind that get the same error."""
+        """Why it refused a request. All later ones get the same error."""
 
 
 class HandOvers:
-    """Used on the event loop. Each partition's batches go in their order."""
+    """Used on the event loop. Each partition's batches are sent in order."""
 
     def __init__(self, ask: Ask, max_unanswered: int = MAX_UNANSWERED) -> None:
         """``max_unanswered`` is 1 where one request may overtake another."""
@@ -72,18 +75,18 @@ class HandOvers:
         self._passed_on_bytes = 0
 
     def begin(self, partition: Partition, leader: int, applied_index: int, waiting: list[HandedOver]) -> None:
-        """Have ``leader`` append what waits, and tell those who wait what came of it."""
+        """Forward the queued batches to ``leader``, and report each outcome."""
         key, successor = (partition.topic_id, partition.index), Successor(partition, leader, applied_index, waiting)
         self._successors[key] = successor
         asyncio.get_running_loop().call_later(PASS_ON_S, self._forget, key, successor)
         self._go_on(successor)
 
     def successor(self, topic_id: bytes, index: int) -> Successor | None:
-        """Who takes what clients still send here for a partition that this node led until a moment ago."""
+        """The new leader to forward to, if this node led the partition until a moment ago."""
         return self._successors.get((topic_id, index))
 
     def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done) -> None:
-        """Have the next leader append a batch behind those before it. Raises NotLeaderOrFollower."""
+        """Forward a batch to the new leader, after the earlier ones. Raises NotLeaderOrFollower."""
         size = len(batch)
         if successor.error is not None or self._passed_on_bytes + size > MAX_PASSED_ON_BYTES:
             raise NotLeaderOrFollower(f"node {successor.leader} leads {successor.partition} now: nothing was written")
@@ -99,7 +102,7 @@ class HandOvers:
             asyncio.get_running_loop().call_soon(self._go_on, successor)
 
     async def finish(self) -> None:
-        """Give up what is under way."""
+        """Cancel the work in progress."""
         await self._tasks.end()
 
     def _forget(self, key: tuple[bytes, int], successor: Successor) -> None:
@@ -159,7 +162,7 @@ def _next_request(waiting: deque[HandedOver]) -> list[HandedOver]:
 
 
 def _outcome(told: BatchOutcome, before: KafkaError | None) -> Appended | KafkaError:
-    """What came of a batch; ``before`` is the error of one before it, which explains why this one was refused."""
+    """A batch's outcome. ``before`` is an earlier batch's error, which explains why this one was refused."""
     if told.error_code:
         return before or error_for(told.error_code, told.error_message or "")
     return Appended(told.base_offset, told.end_offset, told.log_append_time_ms, acknowledged=True)

@@ -1,4 +1,4 @@
-"""Before a node stops: other nodes lead what clients write to, and clients hear of it while this node still answers."""
+"""Before a shutdown, moves active partitions to other nodes, and redirects clients while this node still responds."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ if TYPE_CHECKING:
     from walrusmq.segments.store import SegmentStore
 
 IN_USE_MS = 10_000
-"""A partition that got nothing for so long stays: whoever writes to it next waits until the node is back."""
+"""A partition that has been idle this long stays. Its next producer waits until the node is back."""
 ROLLOVERS_AT_ONCE = 50
 ROLLOVERS_S = 0.25
-"""How long others are asked to take partitions over. What is left then stays."""
+"""The time limit for moving partitions. The rest stay."""
 TELL_S = PASS_ON_S + 0.05
-"""How long clients have to hear of the next leader: some only do so from the error that comes at the end."""
+"""How long clients get to learn of the new leader. Some only learn it from the final error."""
 
 
 async def hand_on(
     led: LedPartitions, rollovers: Rollovers, gathering: Gathering, store: SegmentStore, turns: Turns, now_ms: int
 ) -> None:
-    """Have other nodes lead the partitions that are in use, as far as they can move."""
+    """Move the active partitions to other nodes, where possible."""
     in_use = [each async for each in turns.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
     if not in_use:
         return

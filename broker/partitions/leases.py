@@ -1,4 +1,4 @@
-"""The lease on the segments that this node leads: how long it lasts, and what has become of it."""
+"""The lease on the segments that this node leads: its duration, and its metrics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ logger = logging.getLogger("walrusmq.partitions")
 class Leases:
     """A node holds the lease of a segment while its session is valid and the cluster image says that it leads there.
 
-    `LedPartitions` sees to the second half: it opens and leaves partitions as the image says.
+    `LedPartitions` handles the second half: it opens and leaves partitions as the image says.
     """
 
     def __init__(self, me: Identity, image: ClusterImage, lease: Lease, metrics: Metrics) -> None:
@@ -28,7 +28,7 @@ class Leases:
         self._led = 0
 
     def lasts_until(self, until_s: float) -> None:
-        """The node's session is valid until then, by the lease's clock; endless while the node is alone."""
+        """Set when the node's session expires, on the lease's clock. A single node's session never does."""
         self._lease.valid_until_s = until_s
         is_valid = self._lease.is_valid
         if is_valid == self._was_valid:

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.partitions")
 
 NO_EPOCH = -1
-"""What a client says that doesn't know the leader epoch."""
+"""Sent by a client that doesn't know the leader epoch."""
 PARTITIONS_AT_ONCE = 200
 """Partitions that are closed or configured before other work gets its turn."""
 MAX_SHARED_CONFIGS = 1000
@@ -56,10 +56,10 @@ Topic = dict[int, "Partition"]
 
 
 class LedPartitions:
-    """Two tables for the hot path, by topic name and by topic id, kept true to the image.
+    """Two tables for the hot path, by topic name and by topic id, kept in sync with the image.
 
-    A partition without files is opened, and so stands in the tables, when it is first used (`get`). A topic of 10,000
-    partitions is made in a moment, and those that nobody uses cost next to nothing.
+    A partition without files is opened, and added to the tables, when it is first used (`get`). A topic of 10,000
+    partitions is created in a moment, and those that nobody uses cost next to nothing.
     """
 
     __slots__ = (
@@ -86,14 +86,14 @@ class LedPartitions:
         self._turns = turns
         self._tasks = Tasks(logger)
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
-        """By what topics have set themselves: those that have the same share them."""
+        """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
 
     @property
     def appends(self) -> AppendQueue:
-        """The one door for appends to them."""
+        """The queue that all appends go through."""
         return self._store.appends
 
     @property
@@ -102,7 +102,10 @@ class LedPartitions:
         return self._me.node_id
 
     def get(self, topic: TopicKey, index: int) -> Partition | None:
-        """The partition if this node leads it. Raises nothing: what has no files yet is opened without any."""
+        """The partition if this node leads it.
+
+        Never raises: a partition without files is opened without creating any.
+        """
         known = self._image.topic(topic)
         if known is None or not 0 <= index < len(known.partitions):
             return None
@@ -112,16 +115,16 @@ class LedPartitions:
         return partition
 
     def successor(self, topic: TopicKey, index: int) -> Successor | None:
-        """Who takes records for a partition that this node led until a moment ago (see `pass_on`)."""
+        """The new leader to forward to, if this node led the partition until a moment ago (see `pass_on`)."""
         known = self._image.topic(topic)
         return None if known is None else self._hand_overs.successor(known.id, index)
 
     def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done) -> None:
-        """Have the next leader append a batch; ``done`` is told what came of it. Raises NotLeaderOrFollower."""
+        """Forward a batch to the new leader. ``done`` gets the outcome. Raises NotLeaderOrFollower."""
         self._hand_overs.pass_on(successor, batch, sender, done)
 
     def find(self, topic: str, index: int, current_leader_epoch: int) -> Partition:
-        """The partition, if this node leads it and the client believes in its present leader epoch, or in none.
+        """The partition, if this node leads it and the client's leader epoch is current or unset.
 
         Raises NotLeaderOrFollower, UnknownTopicOrPartition, FencedLeaderEpoch or UnknownLeaderEpoch.
         """
@@ -129,7 +132,7 @@ class LedPartitions:
         if partition is None:
             raise self.why_not_led(topic, index)
         if current_leader_epoch < NO_EPOCH:
-            # for Fetch every negative epoch is none, in Kafka too: that's what the partition itself goes by
+            # as in Kafka, Fetch treats any negative epoch as unset, and so does the partition itself
             raise FencedLeaderEpoch(f"{current_leader_epoch} isn't a valid leader epoch")
         partition.check_leader_epoch(current_leader_epoch)
         return partition
@@ -148,7 +151,7 @@ class LedPartitions:
         return NotLeaderOrFollower(f"node {self._me.node_id} doesn't lead {known.name}/{index}")
 
     def open_all(self) -> None:
-        """At the start: open what has files, set aside what belongs to nobody, seal what an unclean stop left."""
+        """At startup: open partitions with files, set aside unknown ones, and seal segments after an unclean stop."""
         self._open_with_files()
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
         self._store.clear_strays(known, self._image.deleted_topics)
@@ -157,7 +160,7 @@ class LedPartitions:
                 self._rollovers.begin(partition, "recovery")
 
     async def stop(self) -> None:
-        """Leave what is still being done in turns: the next start sees what is left of it."""
+        """Abandon background work. The next start finishes it."""
         await self._tasks.end()
 
     def __iter__(self) -> Any:
@@ -165,7 +168,7 @@ class LedPartitions:
             yield from list(partitions.values())
 
     def catch_up(self) -> None:
-        """The image was replaced by a later one while the node runs: do what the commands between would have asked."""
+        """Catch up after a snapshot replaced the image, as if the skipped commands had been applied."""
         for topic_id in self.by_id.keys() - self._image.topics.keys():
             self._close_topic(topic_id)
         self._set_configs(self._image.topics.values())
@@ -175,12 +178,12 @@ class LedPartitions:
         self._open_with_files()
 
     def _catch_up_with(self, partition: Partition, image: PartitionImage) -> None:
-        """Only this node seals and compacts what it leads: if more than its open segment is sealed, others have led."""
+        """Catch up one partition. If more than its open segment was sealed, other nodes must have led it meanwhile."""
         if image.open.leader != self._me.node_id:
             self._hand_over(partition, image.open.leader, 0)
             return
         if image.open.id > partition.log.facts.id + 1:
-            self._leave(partition)  # and open it anew, with what the last leader knew of producers
+            self._leave(partition)  # and reopen it with the previous leader's producer state
             for waiting in self._store.appends.hand_over(partition):
                 waiting.done(NotLeaderOrFollower(f"other nodes have led {partition} meanwhile: nothing was written"))
             return
@@ -197,7 +200,7 @@ class LedPartitions:
                 partition.moved(present)
 
     def follow(self, index: int, command: Any, result: Any) -> None:
-        """Do what an applied command asks of this node's files."""
+        """Update this node's files for an applied command."""
         match command:
             case RolloverSegment():
                 self._rolled_over(index, command, result)
@@ -225,11 +228,11 @@ class LedPartitions:
             self._drop_others(topic, index, image)
 
     def _drop_others(self, topic: TopicImage, index: int, image: PartitionImage) -> None:
-        """Remove segments that other nodes hold by now. While none of those is live, what is here may be needed yet."""
+        """Remove segments that other nodes now hold. Keep them while no holder is live, since they may be needed."""
         is_led = image.open.leader == self._me.node_id
         elsewhere = [facts for facts in image.sealed if not self._store.holds(facts)]
         if is_led and not elsewhere:
-            return  # opening it has removed what is old
+            return  # opening it removed the outdated files
         first = image.sealed[0] if image.sealed else image.open
         moved = {facts.id for facts in elsewhere if any(map(self._image.is_live, facts.members))}
         self._store.drop_others(topic.name, topic.id, index, 0 if is_led else first.id, moved)
@@ -260,7 +263,7 @@ class LedPartitions:
         if partitions:
             self.by_name.pop(partitions[0].topic, None)
         store = self._store
-        # an image that was replaced as a whole may be older: only a recorded deletion takes the files
+        # an image that was replaced as a whole may be older: only a recorded deletion removes the files
         let_go = store.remove if topic_id in self._image.deleted_topics else store.set_aside
 
         def close(partition: Partition) -> None:
@@ -270,7 +273,7 @@ class LedPartitions:
         self._for_each(partitions, close, "closing a topic")
 
     def _for_each(self, partitions: list[Partition], do: Callable[[Partition], None], name: str) -> None:
-        """Do something with the first of them now, and with the rest in turns: there may be thousands."""
+        """Process the first partitions now, and the rest in slices: there may be thousands."""
         for partition in partitions[:PARTITIONS_AT_ONCE]:
             do(partition)
         if len(partitions) > PARTITIONS_AT_ONCE:
@@ -288,7 +291,7 @@ class LedPartitions:
         leader = rolled.open.leader
         if partition is None:
             if leader == self._me.node_id and self._image.partition(command.topic_id, command.partition).sealed:
-                self.get(command.topic_id, command.partition)  # for retention and compaction, though nobody may use it
+                self.get(command.topic_id, command.partition)  # for retention and compaction, even if no client uses it
             return
         if leader == self._me.node_id:
             self._opened_next(partition, rolled.open, rolled.sealed)
@@ -296,10 +299,11 @@ class LedPartitions:
             self._hand_over(partition, leader, index)
 
     def _hand_over(self, partition: Partition, leader: int, index: int) -> None:
-        """Another node leads the partition from the metadata log's entry ``index`` on: it gets what waits here."""
+        """Forward the queued batches to the node that leads the partition from log entry ``index`` on."""
         self._leave(partition)
         waiting = self._store.appends.hand_over(partition)
-        if partition.config.is_reserved:  # the next coordinator reads the log once: nothing may come behind that
+        # the next coordinator reads the log once, so nothing may be appended afterwards
+        if partition.config.is_reserved:
             for each in waiting:
                 each.done(partition.gone())
         else:
@@ -351,7 +355,7 @@ class LedPartitions:
             self._set_configs(topics.values())
 
     def _set_configs(self, topics: Iterable[TopicImage]) -> None:
-        """Have the topics' partitions go by the configs of the image."""
+        """Apply the image's configs to these topics' partitions."""
         self._configs.clear()
         partitions = [partition for topic in topics for partition in self.by_id.get(topic.id, {}).values()]
         self._for_each(partitions, self._configure_one, "changing configs")

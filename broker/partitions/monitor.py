@@ -1,5 +1,4 @@
-"""The monitor loop: seals open segments that are full or old, drops those that retention is done with, and sees
-whether a disk that refused the metadata log takes it again."""
+"""The monitor loop: seals full or old segments, applies retention, and retries the metadata log after disk errors."""
 
 from __future__ import annotations
 
@@ -24,12 +23,12 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.monitor")
 
-#: Partitions looked at before other work gets its turn: about a millisecond.
+#: How many partitions are checked before other work gets its turn: about a millisecond.
 PARTITIONS_PER_TURN = 500
 
 
 class Monitor:
-    """Looks at every partition each ``monitor.check.ms``, at retention each ``log.retention.check.interval.ms``."""
+    """Checks all partitions every ``monitor.check.ms``, and retention every ``log.retention.check.interval.ms``."""
 
     def __init__(
         self,
@@ -51,11 +50,11 @@ class Monitor:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to look."""
+        """Start the periodic checks."""
         self._task = asyncio.create_task(self._run(), name="monitor")
 
     async def stop(self) -> None:
-        """Look no more."""
+        """Stop checking."""
         await end_task(self._task)
 
     async def _run(self) -> None:
@@ -86,13 +85,13 @@ class Monitor:
     async def _try_metadata_log(self) -> None:
         """Find out whether the metadata log can be written again, by a command that changes nothing.
 
-        Without it a node that isn't ready might get no request that would show that it could be.
+        Otherwise an unready node might never get the request that shows that it has recovered.
         """
         with contextlib.suppress(KafkaError):  # it can't, and the log and /readyz say so already
             await self._proposer.propose(SetFeatureLevel(level=self._image.feature_level))
 
     async def check_retention(self) -> None:
-        """Drop the segments that retention is done with."""
+        """Drop the segments that are past retention."""
         now_ms = self._clock.now_ms()
         for count, partition in enumerate(self._led, 1):
             if not partition.is_gone:
@@ -108,7 +107,7 @@ class Monitor:
             return
         if start is not None:
             await self._move_log_start(partition, start)
-        # records may be past their time as they come: sealed now, they go with the next look, as Kafka's do
+        # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
         retention_ms = partition.config.retention_ms
         if retention_ms >= 0 and partition.is_open and partition.is_open_past(now_ms - retention_ms):
             self._rollovers.begin(partition, "age")

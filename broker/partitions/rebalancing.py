@@ -1,4 +1,4 @@
-"""The controller has leaders hand some of their partitions to nodes that have come, or come back, and lead too few."""
+"""On the controller, moves partitions to nodes that have joined or returned and lead too few."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ logger = logging.getLogger("walrusmq.partitions")
 
 
 class Rebalancing:
-    """On every node. While this one is the controller of a cluster, it looks each ``monitor.check.ms``."""
+    """Exists on every node. On a cluster's controller, it checks the balance every ``monitor.check.ms``."""
 
     def __init__(
         self, settings: Settings, image: ClusterImage, proposer: Proposer, requested: RequestedRollovers, turns: Turns
@@ -38,13 +38,13 @@ class Rebalancing:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Begin to look, unless ``auto.leader.rebalance.enable`` says not to."""
+        """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
         if not self._settings.auto_leader_rebalance_enable:
             return
         self._task = asyncio.get_running_loop().create_task(self._run(), name="rebalancing")
 
     async def stop(self) -> None:
-        """Look no more."""
+        """Stop checking."""
         await end_task(self._task)
 
     async def _run(self) -> None:
@@ -70,7 +70,7 @@ class Rebalancing:
             await self._move(self._balance, moves)
 
     async def _move(self, balance: Balance, moves: Sequence[Move]) -> None:
-        """One partition after the other, so that few producers wait at a time."""
+        """Move one partition at a time, so that few producers wait at once."""
         for topic_id, partition, next_leader in moves:
             try:
                 await self._requested.roll_over(topic_id, partition, next_leader, RolloverReason.REBALANCE)
@@ -78,7 +78,8 @@ class Rebalancing:
                 logger.warning("no more partitions move to node %d for now: %s", next_leader, error)
                 balance.refused(next_leader)
                 return
-            except (NotLeaderOrFollower, RequestTimedOut) as error:  # a node may be gone: the next look goes by that
+            # a node may be gone: the next check takes that into account
+            except (NotLeaderOrFollower, RequestTimedOut) as error:
                 logger.info("rebalancing is paused: %s", error)
                 return
             except KafkaError as error:

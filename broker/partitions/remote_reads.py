@@ -1,6 +1,6 @@
 """Reads of sealed segments that other nodes hold, for the partitions that this node leads.
 
-A consumer that reads on gets the next stretch from memory: it is asked for as soon as the one before is taken.
+A sequential consumer is served from memory: the next chunk is prefetched as soon as it takes the previous one.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from walrusmq.segments.partition import Partition
 logger = logging.getLogger("walrusmq.partitions")
 
 MAX_STRETCH_BYTES = 1 << 22
-"""One read of another node's files, whatever the consumer would take."""
+"""The limit on one remote read, however much the consumer asks for."""
 MAX_KEPT_BYTES = 1 << 26
-"""Stretches that wait for their consumers, in all."""
+"""The total limit on prefetched data."""
 READ_TIMEOUT_MS = 5_000
 ASK_AGAIN_S = 0.5
-"""How long consumers are told of an error before the holder is asked again."""
+"""How long an error is cached before the holder is asked again."""
 
 Ask = Callable[[int, Any, int], Awaitable[Any]]
-"""Has a node answer a request within some ms. Raises TransportError."""
+"""Sends a request to a node, with a timeout in ms. Raises TransportError."""
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and offset."""
 
 
 class _Kept(NamedTuple):
-    """What came of a read."""
+    """The outcome of a read."""
 
     records: bytes
     next_offset: int
@@ -54,7 +54,7 @@ class RemoteReads:
         self._tasks = Tasks(logger)
 
     async def stop(self) -> None:
-        """Give up what is under way."""
+        """Cancel the reads in progress."""
         await self._tasks.end()
 
     def read(
@@ -119,7 +119,7 @@ class RemoteReads:
             partition.notify()
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
-        """The answer of the first holder that has one. Raises KafkaStorageError, which says what the last one said."""
+        """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error."""
         why = "nobody holds it"
         for holder in holders:
             try:

@@ -1,4 +1,4 @@
-"""Rollovers that a person or the controller asks for, on whichever node the partition is led."""
+"""Rollovers that an operator or the controller requests, for a partition on any node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from walrusmq.consensus.transport.hello import Peer
 
 TIMEOUT_S = 10.0
-"""How long a rollover is waited for. One that takes longer goes on."""
+"""How long to wait for a rollover. A slower one continues in the background."""
 ASK_TIMEOUT_MS = 12_000
 
 
@@ -56,7 +56,7 @@ class RequestedRollovers:
         self._ask = ask
 
     def answers(self) -> Mapping[type, Answer]:
-        """What is answered to other nodes."""
+        """The handlers for requests from other nodes."""
         return {RollOverRequest: self._answer}
 
     async def roll_over(
@@ -66,9 +66,9 @@ class RequestedRollovers:
         next_leader: int = ANY_NODE,
         reason: RolloverReason = RolloverReason.MANUAL,
     ) -> None:
-        """Have a partition's leader seal the open segment; the next one opens on ``next_leader``.
+        """Ask a partition's leader to seal the open segment; the next one opens on ``next_leader``.
 
-        Raises the KafkaError that says why it didn't, or that it isn't known yet.
+        Raises a KafkaError if it failed, or if the outcome isn't known yet.
         """
         leader = self._image.partition(topic_id, index).open.leader
         if leader == self._me.node_id:

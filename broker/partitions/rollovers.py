@@ -1,4 +1,4 @@
-"""Rollovers: seal the open segment at an exact end, have the metadata log record it, open the next."""
+"""Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next."""
 
 from __future__ import annotations
 
@@ -28,16 +28,16 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.rollovers")
 
-#: How long to wait before a proposal whose outcome is unknown is made again.
+#: The delay before retrying a proposal whose outcome is unknown.
 RETRY_S = 0.25
-#: How long a node has to say whether it leads the next segment; producers wait meanwhile.
+#: How long a node has to accept the next segment; producers wait meanwhile.
 OFFER_TIMEOUT_MS = 500
-#: Reasons for which the next segment opens on the next node. After others it stays where it was.
+#: The rollover reasons that rotate the leader. For other reasons, the leader stays.
 ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 
 
 class Rollovers:
-    """Runs at most one rollover per segment. Once a segment has stopped for it, it goes on until it is sealed."""
+    """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
 
     def __init__(
         self, me: Identity, image: ClusterImage, proposer: Proposer, metrics: Metrics, appends: AppendQueue, ask: Ask
@@ -54,7 +54,7 @@ class Rollovers:
     def begin(self, partition: Partition, reason: str, next_leader: int | None = None) -> asyncio.Task[None]:
         """Seal the partition's open segment, unless that is under way; ``reason`` is one of RolloverReason's.
 
-        The next segment opens on ``next_leader`` if that node takes it; None: on the next one round the ring.
+        The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
         """
         key = partition, partition.log.facts.id
         task = self._running.get(key)
@@ -76,7 +76,7 @@ class Rollovers:
             self._appends.refuse(partition, f"the rollover of {partition} failed: {error}")
 
     async def finish(self, grace_s: float) -> None:
-        """Wait up to ``grace_s`` for what is under way; what can't be recorded by then is left to the next start."""
+        """Wait up to ``grace_s`` for running rollovers. The next start finishes the rest."""
         self._is_finishing = True
         if self._running:
             _, late = await asyncio.wait(list(self._running.values()), timeout=grace_s)
@@ -93,7 +93,7 @@ class Rollovers:
         has_failed = False
         while self._is_wanted(partition, sealed.id):
             try:
-                # built anew each time: nodes may have come, gone or registered again since
+                # rebuilt each time, because nodes may have joined, left or restarted
                 leader = await self._next_leader(partition, sealed, self._candidates(partition, reason, wanted))
                 why = RolloverReason[reason.upper()]
                 await self._proposer.propose(
@@ -112,7 +112,7 @@ class Rollovers:
                 self._metrics.count_rollover(reason)
 
     def _tell(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
-        """A rollover can't be recorded now: producers aren't kept waiting for it."""
+        """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
         logger.warning(
             "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't be "
             "recorded (%s); retrying every %d ms",
@@ -138,7 +138,7 @@ class Rollovers:
         return next_round_the_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
-        """The first of these nodes that takes the next segment; this one where no other does."""
+        """The first of these nodes that accepts the next segment, or else this one."""
         offer: OfferSegmentRequest | None = None
         for node_id in candidates:
             if node_id == self._me.node_id:

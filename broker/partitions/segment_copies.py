@@ -1,4 +1,4 @@
-"""Has other nodes hold sealed segments that this one holds: whole files go there, then one metadata command.
+"""Moves sealed segments to other nodes: copies the files, then proposes one metadata command.
 
 Until that command is applied the copy doesn't count, and the files here stay.
 """
@@ -43,10 +43,10 @@ class SegmentCopies:
         self._is_copying = asyncio.Lock()
 
     async def move(self, held: HeldSegment, source: int, target: int) -> None:
-        """Have the node ``target`` hold the segment in place of ``source``.
+        """Move a segment from ``source`` to ``target``.
 
-        Nothing happens if ``source`` doesn't hold it any more.
-        Raises KafkaError, TransportError, OSError. It may then have taken effect all the same: the image says so.
+        Nothing happens if ``source`` doesn't hold it any more. Raises KafkaError, TransportError, OSError. The move may
+        still have taken effect then: check the image.
         """
         async with self._is_copying:
             sealed = self._image.partition(held.topic_id, held.index).sealed

@@ -1,4 +1,4 @@
-"""What this node does for others that lead partitions: it takes over their next segments, and reads those it holds."""
+"""Serves other partition leaders: accepts their next segments, and reads the sealed ones that this node holds."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class SegmentsForOthers:
     ) -> None:
         """``has_applied`` waits until this node has applied an entry of the metadata log, or lags too far behind.
 
-        While ``is_leaving`` says so, this node takes nothing over.
+        While ``is_leaving`` returns True, this node accepts nothing new.
         """
         self._is_leaving = is_leaving
         self._has_applied = has_applied
@@ -60,7 +60,7 @@ class SegmentsForOthers:
         self._led = led
 
     def answers(self) -> dict[type, Answer]:
-        """What is answered here, by request."""
+        """The handlers, by request type."""
         return {
             OfferSegmentRequest: self.take_offer,
             HandOverBatchesRequest: self.take_over,
@@ -89,7 +89,7 @@ class SegmentsForOthers:
         return OfferSegmentResponse()
 
     def _check_room(self, size_bytes: int) -> None:
-        """Raise NotLeaderOrFollower where this node can't take over so much."""
+        """Raise NotLeaderOrFollower if this node can't accept that much data."""
         if self._is_leaving():
             raise NotLeaderOrFollower("it is stopping, or about to leave the cluster")
         free = self._store.files.free_bytes(self._store.folder)
@@ -97,7 +97,7 @@ class SegmentsForOthers:
             raise NotLeaderOrFollower(f"its disk has only {free >> 20} MB left")
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
-        """Append what waited at the leader before, in its order. Each batch is answered once it is acknowledged."""
+        """Append the previous leader's queued batches, in order. Each is answered once it is acknowledged."""
         await self._has_applied(request.applied_index)
         partition = self._led.get(request.topic_id, request.partition)
         successor = self._led.successor(request.topic_id, request.partition) if partition is None else None
@@ -129,7 +129,7 @@ class SegmentsForOthers:
     def _pass_on(
         self, successor: Successor, batch: memoryview, sender: int, outcome: asyncio.Future[BatchOutcome]
     ) -> None:
-        """The partition has moved on already."""
+        """Forward the batches again, because the partition has already moved on."""
         done = partial(_appended, successor.partition, outcome)
         try:
             self._led.pass_on(successor, batch, sender, done)
@@ -154,7 +154,7 @@ class SegmentsForOthers:
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
 
     async def take_copy(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
-        """Store a part of a sealed segment that this node is to hold.
+        """Store a part of a sealed segment that this node is receiving.
 
         Raises CorruptMessage, InvalidRequest, KafkaStorageError, NotLeaderOrFollower, UnknownTopicOrPartition.
         """
@@ -193,7 +193,7 @@ def _refused_offer(error: KafkaError) -> OfferSegmentResponse:
 
 
 def _appended(partition: Partition, outcome: asyncio.Future[BatchOutcome], appended: Appended | KafkaError) -> None:
-    """Tell what came of a batch, once that is certain."""
+    """Report a batch's outcome, once it is certain."""
     if isinstance(appended, KafkaError):
         _settle(outcome, BatchOutcome(error_code=int(appended.code), error_message=str(appended)))
         return

@@ -1,1 +1,1 @@
-"""What every room builds on: clock, tasks, waits, sockets, the limits of the process. Imports nothing of the broker."""
+"""The foundations: clock, tasks, waits, sockets and process limits. Imports nothing else from the broker."""

@@ -10,7 +10,7 @@ CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
 
 class Clock(Protocol):
-    """Wall time for what is stored and told, steady time for what is waited for."""
+    """Wall time for timestamps, and monotonic time for timeouts."""
 
     def now_ms(self) -> int:
         """Milliseconds since 1970, as clients and records see them."""
@@ -27,5 +27,5 @@ class SystemClock:
     def now_ms(self) -> int:
         return time.time_ns() // 1_000_000
 
-    #: Where there is one, a clock that goes on while the machine is suspended: a lease must run out meanwhile.
+    #: Prefer a clock that keeps running while the machine is suspended, because a lease must expire meanwhile.
     monotonic = staticmethod(partial(time.clock_gettime, CLOCK) if CLOCK is not None else time.monotonic)

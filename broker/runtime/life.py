@@ -1,4 +1,4 @@
-"""Whether a node goes on: it may be stopping, or have failed."""
+"""A node's lifecycle state: running, stopping or failed."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ T = TypeVar("T")
 
 
 class Life:
-    """Of one start of a node. Whoever runs the node waits for ``has_failed``, and then stops it."""
+    """The state of one run of a node. The node's owner waits for ``has_failed``, and then stops it."""
 
     def __init__(self) -> None:
         self.is_stopping = False
         self.is_killed = False
-        """Whether it ends without a word to anybody."""
+        """Whether it is stopping without notifying anyone."""
         self.failure: BaseException | None = None
-        """Why the node can't go on."""
+        """The fatal error, if any."""
         self.has_failed = asyncio.Event()
 
     def fail(self, error: BaseException) -> None:
-        """The node can't go on."""
+        """Record a fatal error."""
         self.failure = error
         self.has_failed.set()
 
     async def unless_failed(self, work: Awaitable[T]) -> T:
-        """Wait for the work. Raises the failure that ends the node meanwhile."""
+        """Wait for the work. If the node fails meanwhile, raise that error."""
         task = asyncio.ensure_future(work)
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
         failed = asyncio.get_running_loop().create_task(self.has_failed.wait())

@@ -12,11 +12,11 @@ import sys
 
 #: More handles than this gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
-#: As few as a node can do with.
+#: The minimum that a node needs.
 LEAST_FILES = 16
 #: For pages, other nodes, the metadata log, and connections that are about to be turned away.
 OTHER_FILES = 192
-#: Tried in this order where the hard limit can't be had as the soft one (macOS says "unlimited" and then refuses it).
+#: Tried in this order if the soft limit can't be raised to the hard one (macOS says "unlimited" and then refuses it).
 FALLBACK_FILE_LIMITS = (65_536, 10_240)
 
 #: New objects that trigger a young collection, and how many collections each older generation sits out. The oldest then
@@ -30,7 +30,7 @@ OLDEST_GENERATION = 2
 M_TRIM_THRESHOLD = -1
 M_MMAP_THRESHOLD = -3
 #: asyncio receives into fresh 256 KiB blocks: glibc would map and unmap each of them, at several times the cost of the
-#: request in it. The most that glibc takes on 64 bits.
+#: request in it. This is glibc's maximum on 64 bits.
 MMAP_THRESHOLD_BYTES = 32 << 20
 #: Free memory at the heap's top that is kept rather than given back and faulted in again.
 TRIM_THRESHOLD_BYTES = 64 << 20
@@ -43,7 +43,7 @@ def share_of_segments() -> int:
 
 
 def room_for_connections(segment_files: int) -> int | None:
-    """How many clients may be connected beside so many open segments; None where there is no limit."""
+    """How many clients may connect alongside this many open segments. None if there is no limit."""
     limit = _limit()
     return None if limit is None else max(LEAST_FILES, limit - segment_files - OTHER_FILES)
 
@@ -64,7 +64,7 @@ def raise_file_limit() -> None:
 
 
 def collect_garbage_quickly() -> None:
-    """Have full garbage collections look only at what is new since the last one.
+    """Make full garbage collections scan only the objects created since the last one.
 
     With 10,000 partitions, scanning everything takes 100 ms, in which nobody is served. Survivors are still
     freed when their last reference goes, so partitions and groups must not be part of a reference cycle.
@@ -96,12 +96,12 @@ class _Survivors:
 
 
 def keep_freed_memory() -> bool:
-    """Have glibc reuse freed blocks instead of mapping fresh ones; False if that can't be set."""
+    """Make glibc reuse freed blocks instead of mapping fresh ones; False if that can't be set."""
     if sys.platform != "linux":
         return False
     try:
         import ctypes
-    except OSError:  # clients have opened all the files that the process may have: it only runs a little slower
+    except OSError:  # clients have used up all file descriptors: the node just runs a little slower
         return False
 
     library = ctypes.CDLL(None)

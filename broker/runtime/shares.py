@@ -1,10 +1,10 @@
-"""A store that many clients fill, and that none of them can fill for the others."""
+"""A resource that many clients share, without any of them being able to starve the others."""
 
 from __future__ import annotations
 
 
 class Shares:
-    """Counts what each owner holds of a store, in bytes or whatever it is made of.
+    """Tracks each owner's share of a resource, in bytes or any other unit.
 
     An owner may take more while it holds less than what is free. So the first to take all it can gets half of the
     store, the next one half of the rest, and there is always room for somebody new. Switches share their buffers in
@@ -23,16 +23,16 @@ class Shares:
         return self._held.get(owner, 0)
 
     def has_room(self, owner: str, more: int) -> bool:
-        """Whether an owner may take so much more."""
+        """Whether an owner may take this much more."""
         return self.held_by(owner) + more <= self.capacity - self.used - more
 
     def take(self, owner: str, amount: int) -> None:
-        """The owner holds so much more from now on, whether or not there was room."""
+        """Add to an owner's share, even if there is no room."""
         self.used += amount
         self._held[owner] = self._held.get(owner, 0) + amount
 
     def give_back(self, owner: str, amount: int) -> None:
-        """The owner holds so much less from now on."""
+        """Subtract from an owner's share."""
         left = self._held.get(owner, 0) - amount
         assert left >= 0, "more was released than reserved"
         self.used -= amount

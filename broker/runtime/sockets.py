@@ -15,7 +15,7 @@ HostPort = tuple[str, int]
 WILDCARDS = ("0.0.0.0", "::", "")
 LOOPBACK_PREFIXES = ("127.", "::1", "localhost", "::ffff:127.")
 UNPACED = b"reno"
-"""Every Linux has it, for everybody to choose."""
+"""Available on every Linux, without privileges."""
 ESTABLISHED = 1
 """Linux's number for a connection that both ends hold open, the first byte of its TCP_INFO."""
 LISTENING = "0A"
@@ -25,12 +25,12 @@ SOCKET_BUFFER_BYTES = 1 << 22
 
 
 def is_loopback(host: str) -> bool:
-    """Whether an address is this machine's own, and nobody else's."""
+    """Whether an address is a loopback address."""
     return host.startswith(LOOPBACK_PREFIXES)
 
 
 def is_on_this_machine(host: str) -> bool:
-    """Whether a client at this address means the same by "localhost" as people on this machine do.
+    """Whether "localhost" refers to this machine for a client at this address.
 
     In a container, "this machine" is the one that runs it: connections through a mapped port come from the gateway.
     """
@@ -38,7 +38,7 @@ def is_on_this_machine(host: str) -> bool:
 
 
 def _default_gateway() -> str | None:
-    """The gateway's IPv4 address, if there is one and /proc tells it."""
+    """The gateway's IPv4 address, if there is one and /proc lists it."""
     try:
         routes = [line.split() for line in Path("/proc/net/route").read_text().splitlines()[1:]]
     except OSError:  # this system has no /proc
@@ -48,10 +48,10 @@ def _default_gateway() -> str | None:
 
 
 def send_unpaced(connection: socket.socket) -> None:
-    """Have no congestion control that spreads over time what is sent, as BBR does.
+    """Turn off congestion control that paces data, such as BBR.
 
-    Within a machine there is no congestion, and a timer for each 64 KiB costs several times what sending them does.
-    Where the system doesn't know the choice, or doesn't leave it to us, its own stays.
+    Within a machine there is no congestion, and a timer for each 64 KiB costs several times what sending them does. If
+    the system doesn't allow the change, its default stays.
     """
     if hasattr(socket, "TCP_CONGESTION"):
         with contextlib.suppress(OSError):
@@ -60,7 +60,7 @@ def send_unpaced(connection: socket.socket) -> None:
 
 @contextlib.contextmanager
 def naming_setting(name: str, address: HostPort) -> Iterator[None]:
-    """Have an OSError say which setting names the address that can't be listened on."""
+    """Add the setting's name to an OSError from listening on its address."""
     try:
         yield
     except OSError as error:
@@ -101,31 +101,31 @@ def _listening_inodes(port: int) -> set[str]:
 
 
 def is_wildcard(address: HostPort) -> bool:
-    """Whether it stands for all addresses of a machine, and so is none that others could use."""
+    """Whether it stands for all interfaces, so that others can't connect to it."""
     return address[0] in WILDCARDS
 
 
 def farthest(others: Iterable[HostPort]) -> HostPort | None:
-    """Whom to look at for an address of this machine that all others reach: one that isn't on it, if there is one."""
+    """Choose the peer whose route determines this machine's address. A remote one is preferred."""
     known = [each for each in others if not is_wildcard(each)]
     return min(known, key=lambda each: is_loopback(each[0]), default=None)
 
 
 def reachable(listen: HostPort, towards: HostPort | None) -> HostPort:
-    """Where others reach who listens there: for a wildcard, the address that this machine has on the way to one."""
+    """Make a listen address reachable: a wildcard becomes the local address on the route to a peer."""
     if not is_wildcard(listen) or towards is None:
         return listen
     family = socket.AF_INET6 if ":" in towards[0] else socket.AF_INET
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.connect(towards)  # of a datagram socket: nothing is sent
+        probe.connect(towards)  # connecting a datagram socket sends nothing
         return probe.getsockname()[0], listen[1]
     return listen
 
 
 def bound_socket(host: str, port: int) -> socket.socket:
-    """A socket that has the address, with large buffers if the kernel allows them. Raises OSError."""
+    """A socket bound to the address, with large buffers if the kernel allows them. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # The protocol must be said: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
+    # The protocol must be given: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
     server_socket = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -141,7 +141,7 @@ def bound_socket(host: str, port: int) -> socket.socket:
 
 
 def _kernel_allows(size_bytes: int) -> bool:
-    """Whether fixed socket buffers of this size are to be had: smaller ones do worse than the kernel's own tuning."""
+    """Whether fixed socket buffers of this size are allowed: smaller ones do worse than the kernel's own tuning."""
     try:
         return all(int(Path(f"/proc/sys/net/core/{which}mem_max").read_text()) >= size_bytes for which in ("r", "w"))
     except (OSError, ValueError):
@@ -149,7 +149,7 @@ def _kernel_allows(size_bytes: int) -> bool:
 
 
 def has_hung_up(connection: socket.socket) -> bool:
-    """Whether the peer has closed or reset it. Elsewhere than on Linux, only whether it has reset it."""
+    """Whether the peer has closed or reset it. Outside Linux, only a reset is detected."""
     if connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
         return True
     if not hasattr(socket, "TCP_INFO"):

@@ -1,4 +1,4 @@
-"""Tasks beside all other work: one that runs until it is told to stop, and many that end by themselves."""
+"""Background tasks: long-running ones that must be cancelled, and short ones that end by themselves."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 async def end_task(task: asyncio.Task[Any] | None) -> None:
-    """Cancel a task, if there is one, and return once it has ended. Raises what it ended with, if anything else."""
+    """Cancel a task, if there is one, and wait for it. Raises any error other than the cancellation."""
     if task is not None:
         task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
@@ -20,20 +20,20 @@ async def end_task(task: asyncio.Task[Any] | None) -> None:
 
 
 class Tasks:
-    """Work that nobody waits for. What fails is told in the log."""
+    """Fire-and-forget tasks. Failures are logged."""
 
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
         self._running: set[asyncio.Task[None]] = set()
 
     def run(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Begin it; ``name`` says in the log what failed."""
+        """Start a task. ``name`` identifies it in the log if it fails."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._running.add(task)
         task.add_done_callback(self._ended)
 
     async def end(self) -> None:
-        """Cancel all that runs, and return once it has ended."""
+        """Cancel all tasks, and wait for them."""
         for task in list(self._running):
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
@@ -45,13 +45,13 @@ class Tasks:
 
 
 class SharedWork:
-    """So that clients that ask often cost no more than one that does. Used on one event loop."""
+    """Lets concurrent callers share one run of some work. Used on one event loop."""
 
     def __init__(self) -> None:
         self._under_way: dict[Hashable, asyncio.Task[Any]] = {}
 
     async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """What the work gives or raises: that which is under way, or else begun now; who gives up doesn't end it."""
+        """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
         task = self._under_way.get(of)
         if task is None:
             task = self._under_way[of] = asyncio.get_running_loop().create_task(work(), name=str(of))
@@ -62,4 +62,4 @@ class SharedWork:
     def _ended(self, of: Hashable, task: asyncio.Task[Any]) -> None:
         del self._under_way[of]
         if not task.cancelled():
-            task.exception()  # whoever still waits is told; asyncio mustn't complain where nobody does
+            task.exception()  # waiters still get the error, but asyncio mustn't complain if there are none

@@ -1,8 +1,8 @@
 """Long work in short turns, so that nothing holds the event loop for more than a few milliseconds.
 
-A request may name 100,000 things. Whoever goes through them does so with `Turns.each`, which pauses where the time of a
-turn is used up. Of all long work on a node one piece goes on in each turn of the loop: a hundred clients that ask for
-much at once wait for each other, and nobody else waits for them.
+A request may list 100,000 items. Handlers iterate over them with `Turns.each`, which yields when a turn's time is up.
+Each loop iteration runs only one slice of the node's long work. So a hundred clients with large requests wait for each
+other, and nobody else waits for them.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ T = TypeVar("T")
 
 #: How long one piece of long work holds the event loop.
 TURN_S = 0.004
-#: What new work may take before it waits for a turn: most is done by then.
+#: How long new work may run before it waits for a turn. Most work is done by then.
 FIRST_S = 0.0005
 
 Steps = Generator[None, None, T]
-"""Work in steps of some microseconds each; what it returns is its result."""
+"""Work in steps of a few microseconds each. The generator's return value is the result."""
 
 
 class Turns:
@@ -37,7 +37,7 @@ class Turns:
         self._short: deque[Callable[[], None]] = deque()
         self._is_scheduled = False
         self._ends_s = 0.0
-        """When the present turn is over. Whoever has it may do several things one after the other until then."""
+        """When the current turn ends. Its owner may do several things until then."""
 
     async def next(self) -> None:
         """Wait until it is the caller's turn again."""
@@ -50,7 +50,7 @@ class Turns:
         self._ends_s = perf_counter() + TURN_S
 
     async def each(self, things: Iterable[T]) -> AsyncIterator[T]:
-        """The things, one by one, with a pause wherever a turn's time is used up."""
+        """Iterate over the items, yielding to the loop whenever a turn's time is up."""
         ends_s = self._until()
         for thing in things:
             yield thing
@@ -59,7 +59,7 @@ class Turns:
                 ends_s = self._ends_s
 
     async def run(self, steps: Steps[T]) -> T:
-        """Do the steps, with a pause wherever a turn's time is used up; returns their result."""
+        """Run the steps and return their result, yielding to the loop whenever a turn's time is up."""
         ends_s = self._until()
         while True:
             try:
@@ -72,7 +72,7 @@ class Turns:
                 ends_s = self._ends_s
 
     def soon(self, do: Callable[[], None]) -> None:
-        """Have something short done in one of the next turns of the loop, together with as much like it as fits."""
+        """Schedule a short callback for an upcoming turn, together with as many others as fit."""
         if not self._short:
             asyncio.get_running_loop().call_soon(self._do_short)
         self._short.append(do)
@@ -90,7 +90,7 @@ class Turns:
                 return
 
     def _until(self) -> float:
-        """When work that begins now is to pause."""
+        """When work that begins now must yield."""
         return max(self._ends_s, perf_counter() + FIRST_S)
 
     def _begin_one(self) -> None:
@@ -116,5 +116,5 @@ def at_once(steps: Steps[T]) -> T:
 
 
 def batches(things: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    """The things in batches of so many, for work that is done on several at a time."""
+    """Split the items into batches of the given size."""
     return (things[start : start + size] for start in range(0, len(things), size))

@@ -1,4 +1,4 @@
-"""Waits by the thousand: answers that come later, and deadlines that cost no timer each."""
+"""Cheap waiting at scale: deferred responses, and deadlines that don't each need a timer."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from typing import Any
 
 from walrusmq.broker.runtime.turns import TURN_S
 
-#: Deadlines are kept to this grain; a wait may last so much longer than was asked.
+#: The resolution of deadlines. A wait may last this much longer than requested.
 DEADLINE_GRAIN_S = 0.1
-#: Deadlines up to so long behind one another ring together: a wake-up for each would cost more than the ringing.
+#: Alarms this close together fire at once, because a wake-up costs more than an alarm.
 ALARM_GRAIN_MS = 50
-#: Deadlines that don't count any more, beside as many as count, from which on they are cleared away.
+#: Stale deadlines are purged once they outnumber the active ones by this many.
 LEAST_TO_CLEAR = 64
 
 
@@ -40,7 +40,7 @@ class Deferred:
             callback(response)
 
     def when_done(self, callback: Callable[[Any], None]) -> None:
-        """Have ``callback`` called with the answer: now, if it is there."""
+        """Call ``callback`` with the answer, immediately if it is ready."""
         if self.is_done:
             callback(self.response)
         else:
@@ -56,7 +56,7 @@ class Deadlines:
         self._buckets: dict[int, dict[object, Callable[[], None]]] = {}
 
     def add(self, owner: object, at_s: float, expired: Callable[[], None]) -> int:
-        """Have ``expired`` called once ``at_s`` (monotonic seconds) has passed; returns the bucket for ``remove``."""
+        """Call ``expired`` once ``at_s`` (monotonic seconds) has passed; returns the bucket for ``remove``."""
         bucket = int(at_s / DEADLINE_GRAIN_S) + 1
         waits = self._buckets.get(bucket)
         if waits is None:
@@ -92,9 +92,9 @@ class Deadlines:
 class Alarms:
     """Calls back with a group's id and the time once its deadline has come. Used on the event loop.
 
-    That may be `ALARM_GRAIN_MS` late, never early; later if so many ring that it takes several turns of the loop.
+    That may be `ALARM_GRAIN_MS` late, never early; later if so many fire that it takes several turns of the loop.
 
-    A deadline that has moved back isn't looked for: it shows when the old one comes, and is armed again then.
+    A postponed deadline isn't searched for. The old one fires, and the alarm is armed again then.
     """
 
     __slots__ = ("_armed", "_heap", "_is_stopped", "_now_ms", "_ring", "_timer", "_timer_ms")
@@ -109,7 +109,7 @@ class Alarms:
         self._is_stopped = False
 
     def arm(self, group_id: str, deadline_ms: int) -> None:
-        """Ring for a group at this time, or earlier if that had been asked for."""
+        """Set a group's alarm, unless it already has an earlier one."""
         armed_ms = self._armed.get(group_id)
         if armed_ms is not None and armed_ms <= deadline_ms:
             return
@@ -121,11 +121,11 @@ class Alarms:
         self._set_timer()
 
     def forget(self, group_id: str) -> None:
-        """Don't ring for a group that is no more."""
+        """Cancel the alarm of a deleted group."""
         self._armed.pop(group_id, None)
 
     def stop(self) -> None:
-        """Ring no more."""
+        """Cancel all alarms."""
         self._is_stopped = True
         if self._timer is not None:
             self._timer.cancel()

@@ -1,4 +1,4 @@
-"""The ports for clients and for HTTP: a socket's bytes become frames, a frame a request, and its answer bytes again.
+"""The client and HTTP ports. Turns socket bytes into frames and requests, and responses back into bytes.
 
-``Listener`` accepts connections, ``Dispatcher`` finds who handles a request. Knows no request type.
+``Listener`` accepts connections, ``Dispatcher`` finds a request's handler. Neither knows any request type.
 """

@@ -1,7 +1,7 @@
 """One client's connection: it reads frames and has each request handled, within the limits of the listener.
 
-Frames are taken where they lie in the receive buffer; only one that arrives in pieces gets a buffer of its own.
-Reading stops while answers can't leave or too much is unanswered: the client's own socket then holds it back.
+Frames are handled in place in the receive buffer. Only one that arrives in pieces gets its own buffer. Reading pauses
+while responses can't be sent or too many are pending, so TCP slows the client down.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ logger = logging.getLogger("walrusmq.connection")
 _unpack_size = Struct(">i").unpack_from
 _API_KEY = Struct(">h")
 PREFIX_BYTES = 4
-#: The shortest request header: key, version, correlation id and a null client id. A shorter frame is no request.
+#: The shortest request header: key, version, correlation id and a null client id. A shorter frame is invalid.
 LEAST_FRAME_BYTES = 10
 #: Answers that are ready are sent together, at the latest when they have this many pieces.
 FLUSH_AT_PARTS = 256
@@ -114,7 +114,7 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_on_this_machine(self) -> bool:
-        """Whether the client means the same by "localhost" as this node. That is looked up once for a connection."""
+        """Whether "localhost" is the same machine for the client and this node. Cached per connection."""
         if self._is_on_this_machine is None:
             self._is_on_this_machine = is_on_this_machine(self.peer_host)
         return self._is_on_this_machine
@@ -166,7 +166,7 @@ class Connection(asyncio.BufferedProtocol):
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
                 self._take(view, count)
                 return
-            self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or behind it
+            self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or after it
             if outgoing.parts:
                 self._listener.send_soon(self)
         except MemoryError:
@@ -333,7 +333,7 @@ class Connection(asyncio.BufferedProtocol):
             self.memory.wait(self)
 
     def resume_after_memory(self) -> None:
-        """Read on: there is memory for requests again."""
+        """Resume reading, now that memory is available."""
         if self._backlog is None:
             self._resume_reading()
 
@@ -343,7 +343,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.resume_reading()
 
     def go_on(self) -> None:
-        """Handle the requests that had to wait, as far as they may begin now."""
+        """Handle the waiting requests that can begin now."""
         if self._is_parsing or self._is_ending or self._backlog is None:
             return
         view = self._backlog
@@ -355,7 +355,7 @@ class Connection(asyncio.BufferedProtocol):
             self._resume_reading()
 
     def answered(self) -> None:
-        """Answers are ready that others waited for: send them, and handle the next requests."""
+        """Send the responses that were blocking others, and handle the next requests."""
         if self._is_parsing:
             return
         if self.outgoing.parts:
@@ -380,7 +380,7 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def is_abandoned(self) -> bool:
-        """Whether the client has left. Only asked while nothing is read from it, since reading would tell."""
+        """Whether the client has disconnected. Only needed while reading is paused, since a read would detect it."""
         if self._is_reading or self._transport is None:
             return False
         return has_hung_up(self._transport.get_extra_info("socket"))
@@ -391,7 +391,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._frame is not None
 
     def refuse(self, why: str, slot: Slot | None = None) -> None:
-        """Log ``why`` this request can't be served, and close the connection in place of an answer."""
+        """Log ``why`` this request can't be served, and close the connection without a response."""
         self._tell(logging.WARNING, "closed", why)
         self._metrics.count_refusal("bad_request")
         self.close_in_turn(slot)

@@ -48,7 +48,7 @@ MAX_KEPT_CLIENT_ID_BYTES = 1000
 NewContext = Callable[["Connection", int, str | None], RequestContext]
 """Makes the context that handlers get, from a connection, an API version and a client id."""
 NewRoute = Callable[[str, int, int], Route]
-"""Makes a route from a handler's module, an API key and a version. A test kit's may put faults before the handler."""
+"""Makes a route from a handler's module, an API key and a version. Tests use this to inject faults."""
 
 
 class Dispatching(Protocol):
@@ -241,7 +241,7 @@ class Dispatcher:
         return _with_header(parts, route, correlation_id)
 
     def _reserve(self, connection: Connection, route: Route, request_bytes: int, is_produce: bool) -> Slot:
-        """Keep the place of an answer that isn't given in this turn of the event loop, and time it."""
+        """Reserve a slot for a response that isn't ready in this loop iteration, and time it."""
         slot = connection.outgoing.reserve(request_bytes, is_produce)
         slot.began_at = connection.last_request_at
         self._metrics.unanswered_at_once[route.api_key] += 1
@@ -333,7 +333,7 @@ class Dispatcher:
         self._metrics.count_duration(route.api_key, self._monotonic() - slot.began_at)
 
     def _failed(self, connection: Connection, route: Route, slot: Slot | None) -> None:
-        """Log an exception that no handler should raise, and close the connection. The node goes on."""
+        """Log an exception that no handler should raise, and close the connection. The node keeps running."""
         logger.exception("a %s request failed", API_BY_KEY[route.api_key].name)
         connection.close_in_turn(slot)
 

@@ -71,7 +71,7 @@ def handles(request: type) -> Callable[[FunctionType], FunctionType]:
 
 
 def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
-    """Make a coroutine function the handler of a class's long requests, where the other one is no coroutine function.
+    """Register a coroutine function for a class's long requests, if its usual handler is synchronous.
 
     Views into the bytes of a long request stay valid.
     """
@@ -84,7 +84,7 @@ def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
 
 
 def remembers(request: type) -> Callable[[Remember], Remember]:
-    """Register a function that returns what serves similar requests faster: a `Repeated`, or None."""
+    """Register a function that returns a fast path for similar requests: a `Repeated`, or None."""
 
     def register(function: Remember) -> Remember:
         _remember[request] = function
@@ -102,7 +102,7 @@ class Repeated(Protocol):
     def outcome(self, view: memoryview, start: int, end: int) -> Any:
         """For the request in `view[start:end]`: the answer's whole frame, or what the handler would return.
 
-        None for a request that isn't alike.
+        None if the request doesn't match.
         """
 
 

@@ -1,7 +1,7 @@
 """A small HTTP/1.1 server for the few pages that a node shows: GET and HEAD, no request bodies, everything bounded.
 
-Written against RFC 9110 and 9112. What it doesn't understand it refuses, and then closes: nothing is guessed, so no
-byte is ever taken for a request that a proxy in front took for something else.
+Written against RFC 9110 and 9112. It refuses anything that it doesn't understand, and closes the connection. It never
+guesses, so it can't disagree with a proxy about where a request begins.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from walrusmq.consensus.transport.listening import close_soon, has_closed
 
 logger = logging.getLogger("walrusmq.http")
 
-#: A request's line and headers. Prometheus sends some 300 bytes; proxies add a few hundred.
+#: A request's line and headers. Prometheus sends about 300 bytes; proxies add a few hundred.
 MAX_HEAD_BYTES = 8 << 10
-#: Open connections. Scrapers and probes need a handful. Past this a silent one gives way, or else the one that has had
-#: the most answers: whoever opens many and asks without end doesn't keep probes out.
+#: The limit on open connections. Scrapers and probes need a handful. Beyond it, an idle one is closed, or else the one
+#: that has had the most responses. So a flood of connections can't lock probes out.
 MAX_CONNECTIONS = 64
-#: Log lines a second that say what was refused.
+#: The limit on log lines per second about refusals.
 REFUSAL_LINES_PER_S = 1
 #: From the connect to the end of the first request's head.
 HEAD_TIMEOUT_S = 10.0
 #: From an answer to the end of the next request's head: longer than the usual scrape interval of 60 s.
 IDLE_TIMEOUT_S = 90.0
-#: How long a refused client may still send before it is cut off: closing at once could take the answer away from it.
+#: How long a refused client may still send before it is cut off: closing at once could discard the response.
 DRAIN_TIMEOUT_S = 1.0
 #: How long the client of a stream may read nothing.
 STALL_TIMEOUT_S = 30.0
@@ -81,7 +81,7 @@ class HttpResponse:
 
 
 class BadHttpRequest(Exception):
-    """What came is no request that this server understands; ``status`` is the answer."""
+    """The request is malformed or unsupported. ``status`` is the response code."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -114,7 +114,7 @@ def parse_head(head: bytes) -> HttpRequest:
 
 
 def _keeps_alive(minor: str, headers: Mapping[str, str]) -> bool:
-    """Whether another request may follow: what has a body may not, since no body is read."""
+    """Whether the connection can be reused. It can't after a request with a body, because bodies aren't read."""
     if "transfer-encoding" in headers or headers.get("content-length", "0") != "0":
         return False
     options = {option.strip().lower() for option in headers.get("connection", "").split(",")}
@@ -146,7 +146,7 @@ def http_date(seconds: float) -> str:
 
 
 class HttpConnection(asyncio.Protocol):
-    """One connection: requests are answered one after the other; while one is, at most one head's bytes are kept."""
+    """One connection. Requests are answered in order, and at most one further request head is buffered."""
 
     def __init__(self, server: HttpServer) -> None:
         self._server = server
@@ -154,12 +154,12 @@ class HttpConnection(asyncio.Protocol):
         self.peer = ""
         self._received = bytearray()
         self.answers = 0
-        """How many it has had."""
+        """The number of responses sent."""
         self._is_answering = False
         self._is_draining = False
         self._is_write_paused = False
         self._may_write = asyncio.Event()
-        """Set when writes go on after a pause."""
+        """Set when writes resume after a pause."""
         self._streaming: asyncio.Task[None] | None = None
         self._deadline: asyncio.TimerHandle | None = None
 
@@ -192,7 +192,7 @@ class HttpConnection(asyncio.Protocol):
         self._go_on()
 
     def eof_received(self) -> bool:
-        """A client that has said all may still read: its last answer goes out before the close. Streams have none."""
+        """A half-closed client may still read, so send its last response before closing. Streams end at once."""
         if not self._is_answering or self._streaming is not None:
             return False
         self._is_draining = True
@@ -208,7 +208,7 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def is_answering(self) -> bool:
-        """Whether a request has come whose answer hasn't."""
+        """Whether a request is waiting for its response."""
         return self._is_answering
 
     def abort(self) -> None:
@@ -217,7 +217,7 @@ class HttpConnection(asyncio.Protocol):
             self._transport.abort()
 
     def _go_on(self) -> None:
-        """Begin the next request if it is all there and nothing stands before it."""
+        """Start the next request, if it is complete and no other is in progress."""
         if self._is_answering or self._is_draining or self._is_write_paused or self._transport is None:
             return
         try:
@@ -299,10 +299,10 @@ class HttpConnection(asyncio.Protocol):
         self._finish()
 
     def _finish(self) -> None:
-        """End our half; the client has a moment to end its own."""
+        """Close our side, and give the client a moment to close its own."""
         assert self._transport is not None
         self._received.clear()
-        if self._is_draining:  # the client has ended its half already
+        if self._is_draining:  # the client has already closed its side
             self._transport.close()
             return
         self._is_draining = True
@@ -335,14 +335,14 @@ class HttpServer:
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_empty = asyncio.Event()
         self.loop: asyncio.AbstractEventLoop
-        #: The one that was last heard of comes last.
+        #: Ordered by activity, most recent last.
         self.connections: dict[HttpConnection, None] = {}
         self.is_stopping = False
         self._giving_way: set[HttpConnection] = set()
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
 
     async def start(self) -> None:
-        """Listen. Raises OSError if the address can't be had; ``stop`` clears up then too, and after a cancellation."""
+        """Listen. Raises OSError if the address is unavailable. Call ``stop`` even after an error or cancellation."""
         self.loop = asyncio.get_running_loop()
         # one that starts serving at once suspends before it is handed out, and a cancelled caller could never close it
         self._server = await self.loop.create_server(
@@ -352,7 +352,7 @@ class HttpServer:
         self._host, self._port = self._server.sockets[0].getsockname()[:2]
 
     async def stop(self) -> None:
-        """Listen no more, drop all connections, and return when nothing of the server is left."""
+        """Stop listening, drop all connections, and wait for the server's tasks to end."""
         if self._server is None:
             return
         self.is_stopping = True
@@ -382,7 +382,7 @@ class HttpServer:
         task.add_done_callback(self._tasks.discard)
 
     def take(self, connection: HttpConnection) -> bool:
-        """A connection has come; past the limit another gives way. False if all others wait for their first answer."""
+        """Admit a connection, evicting another at the limit. False if all others await their first response."""
         self.connections[connection] = None
         if len(self.connections) - len(self._giving_way) <= MAX_CONNECTIONS:
             return True
@@ -398,12 +398,12 @@ class HttpServer:
         return True
 
     def has_answered(self, connection: HttpConnection) -> None:
-        """A connection has had its answer: it is the last to give way."""
+        """Record a response. This connection is now the last to be evicted."""
         if self.connections.pop(connection, connection) is None:
             self.connections[connection] = None
 
     def refused(self, peer: str, why: str) -> None:
-        """Something was refused: say so, but not for each of a flood."""
+        """Log a refusal, with rate limiting."""
         more = self._refusal_lines.take(self.loop.time())
         if more is not None:
             logger.info("refused %s on the HTTP port: %s%s", peer, why, more)

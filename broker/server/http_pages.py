@@ -29,8 +29,8 @@ def node_pages(
 ) -> dict[str, Page]:
     """The pages of one node, by path.
 
-    ``unready`` says why clients can't be served, a line each; none: they can. ``warnings`` are lines about what a
-    person should look at though clients are served.
+    ``unready`` returns the reasons why clients can't be served, one line each. ``warnings`` returns problems that need
+    attention but don't stop clients.
     """
     return {
         "/metrics": MetricsPage(metrics, before_scrape),
@@ -42,7 +42,7 @@ def node_pages(
 class MetricsPage:
     """A scrape. The first one loads the exporter in a thread, since its imports would hold the loop for tens of ms.
 
-    All who ask in one turn of the loop get the same text: many scrapers cost hardly more than one.
+    All requests in one turn of the loop get the same text: many scrapers cost hardly more than one.
     """
 
     def __init__(self, metrics: Metrics, before_scrape: BeforeScrape | None = None) -> None:
@@ -69,12 +69,12 @@ class MetricsPage:
 
 
 async def health(request: HttpRequest) -> HttpResponse:
-    """200 whenever the event loop runs: whoever gets no answer here may restart the node."""
+    """200 whenever the event loop runs. A supervisor that gets no response may restart the node."""
     return HttpResponse(200, b"ok\n")
 
 
 class Readiness:
-    """200 when a client would be served, with any warnings behind the first line; else 503 with the reasons."""
+    """200 when a client would be served, with any warnings after the first line; else 503 with the reasons."""
 
     def __init__(self, unready: Callable[[], list[str]], warnings: Callable[[], list[str]]) -> None:
         self._unready = unready

@@ -35,7 +35,7 @@ ACCEPT_BACKLOG = 1024
 ACCEPTS_PER_TURN = 32
 #: How often idle connections are closed.
 IDLE_CHECK_S = 1.0
-#: After this time, a request that waits is given up if its client has left.
+#: After this time, a waiting request is dropped if its client has left.
 HANG_UP_AFTER_S = 2.0
 #: How long one turn of the event loop handles requests that a client has sent at once. Then it is others' turn.
 MAX_TURN_S = 0.005
@@ -52,7 +52,7 @@ CLOSING_LINES_PER_S = 20
 class ConnectionLimits:
     """The limits of one connection, of one address and of all together.
 
-    Each is a setting, except ``connections_for_files``: for so many there are files.
+    Each is a setting, except ``connections_for_files``, which comes from the open file limit.
     """
 
     connections: int
@@ -131,7 +131,7 @@ class Listener:
         self._idle_task = asyncio.create_task(self._close_idle_connections(), name="idle connections")
 
     def stop_accepting(self) -> None:
-        """Accept no more connections. Those that are open go on."""
+        """Stop accepting connections. Open ones aren't affected."""
         if self._server is not None:
             close_soon(self._server)
         elif self._socket is not None:
@@ -183,7 +183,7 @@ class Listener:
         self.memory.resume()
 
     def in_turn(self, go_on: Callable[[], None]) -> None:
-        """Have a busy connection go on in a later turn of the event loop: one of them in each, in the order they ask.
+        """Resume a busy connection in a later loop iteration. One is resumed per iteration, in arrival order.
 
         However many are busy, a turn stays short. Meanwhile the others handle a request or two at a time.
         """
@@ -203,7 +203,7 @@ class Listener:
     def send_soon(self, connection: Connection) -> None:
         """Send the answers of a connection: now if it is the only busy one, else together with those of the others.
 
-        A client that is woken for each of its answers costs the broker more than all else that it does for them.
+        Waking a client for each response costs the broker more than all the other work on that response.
         """
         requested_at = connection.last_request_at
         if self._is_alone and requested_at - self._last_alone_at > ALONE_FOR_S:
@@ -294,7 +294,7 @@ class Listener:
                 connection.cut_off(told)
 
     def _drop_unread(self) -> None:
-        """Disconnect clients that don't read their answers, until those take no more memory than they may."""
+        """Disconnect clients that don't read their answers, until memory use is within the limit."""
         unread = [connection for connection in self.connections if connection.outgoing.is_sending]
         excess = sum(connection.outgoing.unsent_bytes for connection in unread) - self.limits.buffered_bytes
         for connection in sorted(unread, key=lambda each: each.last_request_at):

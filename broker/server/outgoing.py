@@ -22,7 +22,7 @@ COPIED_REGION_BYTES = 1 << 15
 REFILL_BYTES = 1 << 17
 #: Small pieces are joined up to about this size.
 JOINED_BYTES = 1 << 20
-#: A piece costs as much time as so many bytes: an answer may consist of 100,000 tiny ones.
+#: The overhead per piece, expressed in bytes. A response may consist of 100,000 tiny pieces.
 PIECE_BYTES = 1 << 12
 #: How much is given to the transport when the socket is full. The transport says when there is room again.
 TOKEN_BYTES = 1 << 12
@@ -35,7 +35,7 @@ class Client(Protocol):
     is_closing: bool
 
     def answered(self) -> None:
-        """Answers are ready that others waited for."""
+        """Called when responses that were blocking others are ready."""
         ...
 
     def go_on(self) -> None:
@@ -60,7 +60,7 @@ class Client(Protocol):
 
 
 class Slot:
-    """The place of an answer in the order of its connection."""
+    """A response's position in its connection's queue."""
 
     __slots__ = ("began_at", "closes", "is_ready", "parts", "request_bytes")
 
@@ -112,12 +112,12 @@ class Outgoing:
         self.parts: deque[Any] = deque()
         self.slots: deque[Slot] = deque()
         self.unanswered_bytes = 0
-        #: Whether only Produce requests are unanswered, so that another one may begin; or one that lets none begin.
+        #: Whether only Produce requests are pending, so that another may begin, and whether one blocks all others.
         self.is_produce_only = False
         self.is_exclusive = False
         #: Whether the client reads too slowly, so that nothing can be sent.
         self.is_paused = False
-        #: Whether the next turn of the event loop goes on with the rest.
+        #: Whether the next turn of the event loop sends the rest.
         self.is_turn_due = False
         #: Set while requests are traced. Then `fill`, `flush`, `pump` and `clear` report to it (see `tracing`).
         self.traces: Traces | None = None
@@ -156,7 +156,7 @@ class Outgoing:
             self.parts.extend(parts)
 
     def reserve(self, request_bytes: int, is_produce: bool) -> Slot:
-        """Keep the place of an answer that isn't ready yet."""
+        """Reserve a slot for a response that isn't ready yet."""
         self.is_produce_only = is_produce and (self.is_produce_only or not self.slots)
         self.is_exclusive = not is_produce
         slot = Slot(request_bytes)
@@ -165,7 +165,7 @@ class Outgoing:
         return slot
 
     def let_produce_follow(self) -> None:
-        """The batches of a long Produce request are in their places: the next one needn't wait for its answer."""
+        """Let the next Produce request begin, now that this long one's batches are appended or queued."""
         self.is_exclusive, self.is_produce_only = False, True
         self._client.answered()
 
@@ -225,7 +225,7 @@ class Outgoing:
                 return
 
     def _send_small_pieces(self) -> int:
-        """Send what stands before the next large region, or as much as is joined at once; returns how much that is."""
+        """Send the pieces before the next large region, up to the join limit. Returns how much that is."""
         outgoing = self.parts
         pieces = []
         size = copied = 0
@@ -248,7 +248,7 @@ class Outgoing:
     def _send(self, data: bytes) -> None:
         size = len(data)
         self._metrics.bytes_sent += size
-        try:  # the transport's buffer is empty, or writing would be paused: spare the way through it
+        try:  # the transport's buffer is empty, or writing would be paused: bypass it
             sent = os.write(self._socket_fd, data)
         except BlockingIOError:
             sent = 0
@@ -260,7 +260,7 @@ class Outgoing:
             self._transport.write(data[sent:])
 
     def _send_region(self, region: FileRegion) -> int:
-        """Send from the head region; returns the bytes that left it."""
+        """Send from the first region. Returns the number of bytes sent."""
         sent = 0
         copied_bytes = REFILL_BYTES
         if HAS_SENDFILE:
@@ -316,7 +316,7 @@ class Outgoing:
         self._client.go_on()
 
     def _sending_failed(self, error: OSError) -> None:
-        if isinstance(error, ConnectionError):  # the client has left, which is nothing to log
+        if isinstance(error, ConnectionError):  # the client has disconnected, which isn't worth logging
             self._client.abort()
         else:
             self._client.drop(f"sending failed: {error}")
@@ -333,6 +333,6 @@ class Outgoing:
 
     @property
     def unsent_bytes(self) -> int:
-        """How much memory answers take that are being sent."""
+        """The memory used by responses that are being sent."""
         held = 0 if self._transport is None else self._transport.get_write_buffer_size()
         return held + sum(len(part) for part in self.parts if type(part) is not FileRegion)

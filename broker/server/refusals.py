@@ -1,4 +1,4 @@
-"""What the log says about refused clients: what they seem to be, and not a line for each of a flood."""
+"""Log lines about refused clients: guesses their protocol, and limits the rate."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Memory for requests that haven't arrived whole or can't be handled yet, for all connections.
 
 Buffers are reused, because fresh memory costs more than the bytes in it. Past ``max.buffered.bytes`` connections stop
-reading until others have given up what they hold.
+reading until others have released memory.
 """
 
 from __future__ import annotations
@@ -126,11 +126,11 @@ class RequestMemory:
         self.receive_view = self._views[self.is_short]
 
     def wait(self, connection: Waiting) -> None:
-        """Have a connection read on once there is enough memory."""
+        """Resume a connection once there is enough memory."""
         self._waiting.append(connection)
 
     def resume(self) -> None:
-        """Let waiting connections read on while there is enough memory."""
+        """Resume waiting connections while there is enough memory."""
         self.changed()
         while self._waiting and not self.is_short:
             self._waiting.popleft().resume_after_memory()

@@ -50,7 +50,7 @@ logger = logging.getLogger("walrusmq.settings")
 
 LOOPBACK = "127.0.0.1"
 MAX_PORT = 65_535
-#: Whoever has recorded one hello between nodes can guess a shorter secret.
+#: A shorter secret could be brute-forced from one recorded hello.
 LEAST_SECRET_CHARACTERS = 16
 
 
@@ -549,7 +549,7 @@ class Settings:
                 self.given_as[name] = given_name
 
     def _follow_listen(self) -> None:
-        """Choose the ports that aren't given by that of `listen`: a second node on a machine needs one flag."""
+        """Derive unset ports from `listen`, so that a second node on a machine needs only one flag."""
         names = ("internal.listen", "http.listen")
         given = {self.value(name).port for name in names if self.is_given(name)}
         for distance, name in enumerate(names, 1):

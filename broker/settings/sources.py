@@ -18,7 +18,7 @@ MISTAKEN_PREFIX = "WALRUSMQ_"
 MISTAKEN_LIKENESS = 0.8
 #: Names the settings file. It isn't a setting, since a file can't name itself.
 CONFIG_VARIABLE = "WALRUS_CONFIG"
-#: Tells the commands that ask brokers where these are. A broker passes over it.
+#: Tells client commands where the brokers are. The broker ignores it.
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 #: Kafka's names for settings that have another name here. Both work.
 KAFKAS_NAMES = {
@@ -38,7 +38,7 @@ MEANT_NAMES = {"host": "listen", "port": "listen"}
 
 
 class SettingError(Exception):
-    """A setting that isn't valid. The message says what is, or names the most similar setting."""
+    """A setting that isn't valid. The message says what is allowed, or names the most similar setting."""
 
 
 class UnknownSetting(SettingError):
@@ -212,7 +212,7 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
     except UnicodeDecodeError as error:
         raise SettingError(f"the settings file {path} is not UTF-8 text") from error
     except tomllib.TOMLDecodeError as error:
-        # `fsync` and `fsync.interval.ms` can't both be bare keys: to TOML the first says that fsync is no table.
+        # `fsync` and `fsync.interval.ms` can't both be bare keys: to TOML the first says that fsync isn't a table.
         raise SettingError(
             f"the settings file {path} is not valid TOML: {error} "
             f'(a key that begins with another key needs quotes: "fsync.interval.ms" = 500)'

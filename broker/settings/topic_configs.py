@@ -31,7 +31,7 @@ SYNC_EACH_BATCH = 1
 
 
 class TopicConfig(NamedTuple):
-    """A topic setting. If the topic doesn't set it, the node's ``node_config`` holds or, without one, ``default``."""
+    """A topic setting. If the topic doesn't set it, the node's ``node_config`` applies or, without one, ``default``."""
 
     name: str
     type: ValueType
@@ -167,7 +167,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = {
     )
 }
 
-#: The attribute of `Settings` that holds if the topic doesn't set the config.
+#: The attribute of `Settings` that applies if the topic doesn't set the config.
 _ATTRIBUTES = {name: SETTINGS[config.node_config or name].attribute for name, config in TOPIC_CONFIGS.items()}
 #: Kafka lists no default for these, since ``log.retention.hours`` and the like have it.
 _UNSET_IN_KAFKA = frozenset(("flush.ms", "retention.ms", "segment.ms"))
@@ -263,8 +263,8 @@ def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
 def _durability(configs: Mapping[str, str], flush_messages: int, settings: Settings) -> Durability:
     """When a topic's batches are synced, apart from its flush counts and times.
 
-    What was said wins over what is only a default, the topic over the node: Kafka's flush settings mean that nothing
-    but they causes a sync, and ``flush.messages=1`` that every acknowledged batch is on disk.
+    Explicit values win over defaults, and the topic wins over the node. If Kafka's flush settings are set, only they
+    trigger syncs. ``flush.messages=1`` means that every acknowledged batch is on disk.
     """
     is_flushed = "flush.messages" in configs or "flush.ms" in configs
     if not is_flushed and not settings.is_given("fsync"):

@@ -269,7 +269,7 @@ class Address(NamedTuple):
 
 
 class AddressText:
-    """``host:port``, with brackets round an IPv6 address. A port alone is enough if there is a default host."""
+    """``host:port``, with brackets around an IPv6 address. A port alone is enough if there is a default host."""
 
     config_type = ConfigType.STRING
 

@@ -1,6 +1,6 @@
 """Kafka 4.4's settings that have no effect here, of brokers and of topics.
 
-They are accepted, kept and shown, so that scripts written for Kafka go on working. A few are refused unless they have
+They are accepted, kept and shown, so that scripts written for Kafka keep working. A few are refused unless they have
 their default: ignoring them would break a promise about data, such as who may read it.
 """
 
@@ -223,7 +223,7 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
     ("there is no tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )
 
-#: Topic settings with the broker settings that hold where a topic says nothing.
+#: Topic settings, with the broker settings that supply their defaults.
 _OF_TOPICS = """
     compression.gzip.level=compression.gzip.level compression.lz4.level=compression.lz4.level
     compression.zstd.level=compression.zstd.level
@@ -233,7 +233,7 @@ _OF_TOPICS = """
     remote.copy.lag.ms=log.remote.copy.lag.ms segment.index.bytes=log.index.size.max.bytes
     unclean.leader.election.enable=unclean.leader.election.enable
 """
-#: Topic settings that no broker setting stands behind, in the form of the others.
+#: Topic settings that have no broker equivalent, in the same format.
 _OF_TOPICS_ALONE: dict[ValueType, str] = {
     Boolean(): """
     errors.deadletterqueue.group.enable=false remote.log.copy.disable=false remote.log.delete.on.disable=false

@@ -33,7 +33,7 @@ PROGRAM = "walrusmq"
 
 
 class Entry(NamedTuple):
-    """A command of ``walrusmq``: the module with a click command of its name, and what the help says of it."""
+    """A ``walrusmq`` command: the module that defines it, and its line in the help."""
 
     module: str
     meaning: str
@@ -122,7 +122,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return _run(list(sys.argv[1:] if arguments is None else arguments))
         finally:
             if arguments is None:
-                gc.freeze()  # the process ends now, and would look for garbage among all objects: a fifth of its time
+                gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
             if sys.stdout is not None:  # None if it was closed before the start
                 sys.stdout.flush()  # here, so that errors are handled below
     except Exit as end:

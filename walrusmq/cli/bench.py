@@ -1,4 +1,4 @@
-"""``walrusmq bench``: how fast a broker takes and gives records."""
+"""``walrusmq bench``: measure a broker's throughput and latency."""
 
 from __future__ import annotations
 
@@ -32,8 +32,7 @@ AT_ONCE = 1_000
 async def bench(records: int, size: int, as_json: bool, bootstrap: str) -> None:
     """Measure a broker's throughput and latency.
 
-    The records go to a topic of their own, which is deleted at the end. This command is a client in Python, so it
-    measures itself too: a fast broker has to wait for it.
+    The records go to a temporary topic. This command is a Python client, so it may be the bottleneck for a fast broker.
     """
     from walrusmq.client import Admin, Consumer, Producer
 
@@ -76,7 +75,7 @@ def _progress(records: int, label: str) -> Any:
 
 
 async def _produce(producer: Producer, topic: str, records: int, size: int) -> float:
-    """Seconds until all are stored."""
+    """Produce the records, and return how many seconds it took."""
     value, began = os.urandom(size), time.perf_counter()
     with _progress(records, "produce") as progress:
         for start in range(0, records, AT_ONCE):
@@ -89,7 +88,7 @@ async def _produce(producer: Producer, topic: str, records: int, size: int) -> f
 
 
 async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]:
-    """How long records take that are sent one after the other, in ms, sorted."""
+    """Send records one at a time, and return their sorted latencies in ms."""
     value, trips_ms = os.urandom(size), []
     for _ in range(ROUND_TRIPS):
         began = time.perf_counter()
@@ -99,7 +98,7 @@ async def _round_trips(producer: Producer, topic: str, size: int) -> list[float]
 
 
 async def _consume(consumer: Consumer, records: int) -> float:
-    """Seconds until all are read."""
+    """Consume the records, and return how many seconds it took."""
     began, left = time.perf_counter(), records
     with _progress(records, "consume") as progress:
         async for batch in consumer.batches():

@@ -8,11 +8,11 @@ from typing import Any
 import click
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
-"""The broker's settings know it too. Importing them would take a fifth of the time of a short command."""
+"""Duplicated from the broker's settings. Importing them would take a fifth of the time of a short command."""
 
 
 def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Pass the command ``bootstrap``, the addresses of brokers as one text."""
+    """Add ``--bootstrap``. The command receives the addresses as one string."""
     return click.option(
         "-b",
         "--bootstrap",
@@ -40,5 +40,5 @@ def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
 
 
 def address_text(host: str, port: int) -> str:
-    """``host:port``, with brackets round an IPv6 address."""
+    """``host:port``, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -109,7 +109,7 @@ class Command(click.Command):
 
 
 class Group(click.Group):
-    """A command with commands of its own, such as ``walrusmq topics``."""
+    """A command with subcommands, such as ``walrusmq topics``."""
 
     context_class = Context
     command_class = Command
@@ -125,12 +125,12 @@ class Group(click.Group):
 
 
 def command(name: str, **more: Any) -> Callable[[Callable[..., Any]], Command]:
-    """Make a command from a function. Its docstring is the help, and what it returns the exit code."""
+    """Make a command from a function. Its docstring is the help, and its return value is the exit code."""
     return click.command(name, cls=Command, **more)
 
 
 def json_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Pass the command ``as_json``."""
+    """Add ``--json``. The command receives it as ``as_json``."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
 
 
@@ -174,7 +174,7 @@ def colors_wanted() -> bool | None:
 
 
 def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
-    """Run what asks a cluster. What the clients raise becomes an error of the command."""
+    """Run an async command, and turn client errors into command errors."""
     import asyncio
 
     from walrusmq.client.errors import ClientError

@@ -1,4 +1,4 @@
-"""``walrusmq completion``: what a shell needs to complete commands and options."""
+"""``walrusmq completion``: print a shell completion script."""
 
 from __future__ import annotations
 

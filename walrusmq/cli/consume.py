@@ -27,8 +27,8 @@ LEADER_CHECK_S = 0.5
 BEGIN, OUTPUT = "Where to begin", "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
-    walrusmq consume orders --follow --since 10m     # the last ten minutes, then what comes
-    walrusmq consume orders --group billing -f       # as a member of a group, from where the group has stopped
+    walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
+    walrusmq consume orders --group billing -f       # resume from the group's committed offsets
     walrusmq consume orders --json | jq .value
     walrusmq consume orders --format '{offset} {key}={value}'
 """
@@ -57,7 +57,9 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 @click.option(
     "--last", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="The last N per partition."
 )
-@click.option("--offset", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="In each partition.")
+@click.option(
+    "--offset", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="This offset in each partition."
+)
 @click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
 @click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
 @click.option(
@@ -114,7 +116,7 @@ async def consume(
 
 
 def usual_line() -> Line:
-    """How records are printed unless the user says so."""
+    """The default output format."""
     return shown_line if sys.stdout.isatty() else value_line
 
 

@@ -61,7 +61,7 @@ class DevNode:
         if join is not None:
             words += ["--join", join]
         with self.log.open("ab") as log:
-            # in its own session: Ctrl-C only reaches this process, which then stops the nodes in order
+            # in its own session: Ctrl-C only reaches this process, which then stops the nodes gracefully
             self._process = subprocess.Popen(
                 [sys.executable, "-m", "walrusmq", *words],
                 stdin=subprocess.PIPE,
@@ -142,7 +142,7 @@ class DevNode:
 def dev(count: int, port: int | None, data_dir: str, ready_file: str | None, as_json: bool) -> int:
     """Run a cluster of several nodes on this machine.
 
-    It runs until Ctrl-C. The next start goes on with the same nodes and their data.
+    It runs until Ctrl-C. The next start reuses the same nodes and their data.
     """
     folder = Path(os.path.abspath(data_dir))
     signals = stop_signals()

@@ -58,7 +58,7 @@ class DevAddresses:
 def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, str]]:
     """Addresses for one new node after the other: 9092, 9192, 9292 and so on, each with the two ports after it.
 
-    Ports that are taken are passed over. With a ``first_port`` of the user's, nodes take exactly those ports.
+    Ports in use are skipped, unless the user chose ``first_port``.
     """
     for port in range(first_port or FIRST_PORT, MAX_PORT - len(NODE_FACTS), STEP):
         ports = range(port, port + len(NODE_FACTS))

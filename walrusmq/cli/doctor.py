@@ -1,4 +1,4 @@
-"""``walrusmq doctor``: look for what often goes wrong, and say what to do."""
+"""``walrusmq doctor``: check for common problems, and say what to do."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 ENOUGH_FILES = 4096
 """Each connection and each segment takes one or more."""
 LEAST_FREE = 0.05
-"""The share of a disk."""
+"""As a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With more, timestamps and retention differ visibly from node to node."""
 GIB = 1 << 30
@@ -96,7 +96,7 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
 
 
 def file_limit(most: int) -> Finding:
-    """A broker raises its limit as far as it may."""
+    """Check the hard limit, because a broker raises its soft limit to that."""
     if most == resource.RLIM_INFINITY or most >= ENOUGH_FILES:
         return Finding(Verdict.GOOD, f"a broker may open {'any number of' if most < 0 else f'{most:,}'} files here")
     advice = f"raise it to {ENOUGH_FILES} or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"
@@ -152,7 +152,7 @@ async def _look_at(admin: Admin, node: Node) -> list[Finding]:
 
 
 def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Finding:
-    """The node read its clock between these times of ours."""
+    """Check a node's clock, which it read between ``began_ms`` and ``ended_ms`` on ours."""
     difference_ms = max(began_ms - clock_ms, clock_ms - ended_ms, 0)
     if difference_ms <= MAX_CLOCK_DIFFERENCE_MS:
         return Finding(Verdict.GOOD, f"the clock of node {node_id} agrees with this machine's")
@@ -161,7 +161,7 @@ def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Fi
 
 
 def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Finding:
-    """A full disk takes no records."""
+    """Check a node's free disk space."""
     what = f"node {node_id} has {free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f} GiB in {folder}"
     if free_bytes >= LEAST_FREE * total_bytes:
         return Finding(Verdict.GOOD, what)

@@ -1,4 +1,4 @@
-"""``walrusmq node drain``: other nodes lead what a node leads, so that it can stop for maintenance."""
+"""``walrusmq node drain``: move a node's partitions to other nodes, so that it can stop for maintenance."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
 
 
 async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:
-    """Ask the node itself, since only it takes its settings. Raises Failed."""
+    """Change the setting on the node itself: no other node accepts it. Raises Failed."""
     nodes = {node.node_id: node for node in (await described(admin)).details}
     node = nodes.get(node_id)
     if node is None:

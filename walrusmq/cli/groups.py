@@ -1,4 +1,4 @@
-"""``walrusmq groups``: consumer groups, their lag, and where they go on."""
+"""``walrusmq groups``: consumer groups, their lag, and their offsets."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def groups() -> None:
 @json_option
 @bootstrap_option
 async def list_groups(as_json: bool, bootstrap: str) -> None:
-    """List all groups, and how far each is behind."""
+    """List all groups with their lag."""
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
@@ -112,9 +112,9 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
 @json_option
 @bootstrap_option
 async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, as_json: bool, bootstrap: str) -> None:
-    """Have a group go on at another place.
+    """Reset a group's offsets.
 
-    The group may have no members at the time: stop them first.
+    Stop the group's members first.
     """
     from walrusmq.client.admin import Admin
 
@@ -142,7 +142,7 @@ async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, a
 
 
 async def _places(admin: Admin, topic: str, to: Moment) -> dict[TopicPartition, int]:
-    """An offset in each partition, moved to where there are records."""
+    """The target offset in each partition, clamped to the partition's range."""
     if not isinstance(to, int):
         return await admin.find_offsets(topic, to)
     first, end = await admin.find_offsets(topic, "earliest"), await admin.find_offsets(topic, "latest")
@@ -169,7 +169,7 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
 
 
 async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int]:
-    """Where the partitions end. Deleted topics are left out, and so are partitions without a leader, which it names."""
+    """The end offsets. Skips deleted topics, and skips leaderless partitions with a warning."""
     wanted = set(topics)
     present = [each for each in await admin.describe_topics() if each.name in wanted]
     led = {topic.name: [each.partition for each in topic.partitions if each.leader >= 0] for topic in present}

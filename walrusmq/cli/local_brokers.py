@@ -21,7 +21,7 @@ logger = logging.getLogger("walrusmq.serve")
 
 @contextlib.contextmanager
 def noted(listen: str, cluster_id: str) -> Iterator[None]:
-    """Note a broker of this user while it runs. It runs all the same where that can't be written."""
+    """Record this broker's address while it runs. The broker still runs if that fails."""
     note = JsonFile(str(_folder() / f"{listen.rpartition(':')[2]}.json"))
     try:
         note.path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -37,8 +37,8 @@ def noted(listen: str, cluster_id: str) -> Iterator[None]:
 def find() -> str:
     """The addresses of the cluster that the user means.
 
-    That is the one started in this folder, else that on Kafka's usual port, else the only one. Raises Failed if there
-    are several.
+    Prefers one started in this folder, then one on Kafka's usual port, then the only one running. Raises Failed if
+    there are several.
     """
     running = list(_running())
     here = [note for note in running if note.get("started_in") == os.getcwd()]
@@ -70,7 +70,7 @@ def _folder() -> Path:
 
 
 def _is_ours(folder: Path) -> bool:
-    """In /tmp another user could have made it, to have us talk to their broker."""
+    """Check the owner: in /tmp, another user could create the folder to redirect us to their broker."""
     try:
         return folder.stat().st_uid == os.getuid()
     except FileNotFoundError:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 ANSWER_TIMEOUT_MS = 45_000
 """A node that is asked to remove another one may take 30 seconds."""
 ASK_AGAIN_S = 1.0
-"""How often a node that hands on what it holds is asked what is left."""
+"""How often to ask for the progress of a handover."""
 VERSION = 0
 
 
@@ -69,9 +69,10 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
 @json_option
 @bootstrap_option
 async def drain(node_id: int, cancel: bool, as_json: bool, bootstrap: str) -> None:
-    """Have other nodes lead what a node leads.
+    """Move a node's partitions to other nodes.
 
-    It gets nothing new until it restarts, so that it can stop for maintenance. Records that it holds stay on it.
+    The node gets no new partitions until it restarts, so that it can stop for maintenance. Records that it holds stay
+    on it.
     """
     from walrusmq.cli.drain import drain
     from walrusmq.client.admin import Admin
@@ -87,8 +88,8 @@ async def drain(node_id: int, cancel: bool, as_json: bool, bootstrap: str) -> No
 async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
     """Remove a node from its cluster for good.
 
-    Its id isn't used again. A live node first copies what it holds to the others, and stops by itself. Interrupt this
-    command to let it stay.
+    Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this
+    command to keep the node.
     """
     from walrusmq.client.admin import Admin
 
@@ -112,8 +113,8 @@ async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
 def recover(lost: list[int] | None, data_dir: str | None, config: str | None, yes: bool, as_json: bool) -> int:
     """Recover a node after the majority of the voters was lost for good.
 
-    The node goes on without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
-    how far the node's metadata go.
+    The node continues without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
+    how far the node's metadata goes.
     """
     from walrusmq.cli.recover import recover
 
@@ -136,7 +137,7 @@ async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
 
 
 async def _ask_to_remove(node_id: int, admin: Admin, staying: Sequence[int]) -> UnregisterBrokerResponse:
-    """Ask the nodes that stay, since they can tell the outcome."""
+    """Ask the nodes that stay, since they can report the outcome."""
     from walrusmq.client.errors import ConnectError
 
     request, problem = UnregisterBrokerRequest(broker_id=node_id), None

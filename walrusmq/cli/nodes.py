@@ -39,7 +39,7 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     \b
     HEARD             the time since the node's last heartbeat
     SEGMENTS          the open segments that it leads
-    ENTRIES and DISK  what the partitions hold that it leads
+    ENTRIES and DISK  the size of the partitions that it leads
     """
     from walrusmq.client.admin import Admin
 

@@ -32,13 +32,13 @@ EXAMPLES = """
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 CHUNK_BYTES = 256 << 10
 MAX_LINE_BYTES = 64 << 20
-"""Longer than any broker takes."""
+"""Longer than any broker accepts."""
 
 Headers = tuple[tuple[str, bytes | None], ...]
 
 
 class Sent(NamedTuple):
-    """What becomes a record."""
+    """A record to send."""
 
     key: bytes | None
     value: bytes | None
@@ -79,7 +79,7 @@ async def produce(
 ) -> None:
     """Send records to a topic.
 
-    They are the arguments, a file, or the lines of the input.
+    Values come from the arguments, from a file, or from standard input, one per line.
     """
     from walrusmq.client import Producer
     from walrusmq.protocol.records.compression import CodecMissing
@@ -159,7 +159,7 @@ class Deliveries:
         self._problem: BaseException | None = None
 
     async def send(self, sent: Sent) -> None:
-        """Hand it to the producer. Raises what an earlier one has failed with."""
+        """Enqueue a record. Raises the error of an earlier record that failed."""
         self.check()
         delivery = await self._producer.enqueue(
             self._topic, sent.value, key=sent.key, headers=sent.headers, partition=self._partition
@@ -167,7 +167,7 @@ class Deliveries:
         delivery.add_done_callback(self._delivered)
 
     def check(self) -> None:
-        """Raise what the first record that wasn't delivered has failed with."""
+        """Raise the first delivery error, if there is one."""
         if self._problem is not None:
             raise self._problem
 
@@ -187,14 +187,14 @@ class LineReader:
         self.count = 0
 
     def take(self, chunk: bytes) -> Iterator[Sent]:
-        """The records of the lines that have ended. Raises Failed."""
+        """Yield a record for each complete line. Raises Failed."""
         *lines, self._begun = (self._begun + chunk).split(b"\n")
         if len(self._begun) > MAX_LINE_BYTES:
             raise Failed(f"line {self.count + len(lines) + 1} is longer than {MAX_LINE_BYTES >> 20} MiB")
         yield from map(self._record, lines)
 
     def rest(self) -> Iterator[Sent]:
-        """The last line, if nothing ended it."""
+        """Yield the last line if it has no newline."""
         if self._begun:
             yield self._record(self._begun)
 
@@ -221,7 +221,7 @@ class LineReader:
 
 
 async def input_chunks(descriptor: int) -> AsyncIterator[bytes]:
-    """What there is to read, as soon as it is there. A thread couldn't be interrupted by Ctrl-C."""
+    """Yield input as it arrives. This avoids a thread, which Ctrl-C couldn't interrupt."""
     loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -233,7 +233,7 @@ async def input_chunks(descriptor: int) -> AsyncIterator[bytes]:
             is_readable.clear()
             try:
                 loop.add_reader(descriptor, wake)
-            except PermissionError:  # a file always is, and can't be waited for
+            except PermissionError:  # regular files are always readable, and can't be polled
                 is_readable.set()
             await is_readable.wait()
             if not (chunk := os.read(descriptor, CHUNK_BYTES)):

@@ -27,7 +27,7 @@ NODE_FACTS = ("listen", "internal_listen", "http_listen")
 
 
 class JsonFile:
-    """A file that exists while something is ready. Readers never see a part of it."""
+    """A file that exists while something is ready. Readers never see a partial file."""
 
     def __init__(self, path: str) -> None:
         #: Absolute.

@@ -1,4 +1,4 @@
-"""Records as lines: for people, for pipes, as JSON, or in a format of the user's."""
+"""Records as lines: for people, for pipes, as JSON, or in a custom format."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
     from walrusmq.client.records import Record
 
 Line = Callable[["Record"], bytes]
-"""Turns a record into a line, without its end."""
+"""Turns a record into a line, without the newline."""
 
 FIELDS = ("topic", "partition", "offset", "timestamp", "time", "key", "value", "headers")
-"""What a format may name."""
+"""The fields that a format can use."""
 BASE64 = "_base64"
-"""Follows the name of a field of JSON whose bytes aren't text."""
+"""The suffix of a JSON field whose bytes aren't text."""
 
 
 def value_line(record: Record) -> bytes:

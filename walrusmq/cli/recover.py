@@ -19,7 +19,7 @@ MAX_TOPICS_SHOWN = 10
 def recover(
     data_dir: str | None, config: str | None, lost: Sequence[int] | None, *, is_sure: bool, as_json: bool
 ) -> int:
-    """Show how far the node is. With ``lost``, also have it go on without these, once a person has agreed."""
+    """Show the node's log position. With ``lost``, ask for confirmation and drop those nodes."""
     if as_json and lost is not None and not is_sure:
         raise click.UsageError("--json can't ask you to confirm: add --yes")
     try:

@@ -73,7 +73,7 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
 async def refused_rollovers(
     admin: Admin, topic: str, partitions: Sequence[int], node_id: int | None = None
 ) -> AsyncIterator[ReassignablePartitionResponse]:
-    """Have partitions roll over to a node, or to the next one; gives those that didn't, and why. Raises Failed."""
+    """Roll partitions over to the given node or the next one, and yield the refusals. Raises Failed."""
     replicas = None if node_id is None else [node_id]
     for start in range(0, len(partitions), PARTITIONS_AT_ONCE):
         named = [

@@ -51,7 +51,7 @@ NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 def serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
     """Run a broker.
 
-    It is one node with one data folder, for any Kafka client.
+    This starts one node with one data folder. Any Kafka client can connect to it.
     """
     log_to_stderr(settings.log_level, settings.log_format)
     return asyncio.run(_serve(settings, as_json, stop_at_eof))

@@ -66,7 +66,7 @@ class SettingsCommand(Command):
         super().__init__(*arguments, params=[*(params or []), *_setting_options(), file], **more)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        words = list(args)  # click takes from it
+        words = list(args)  # click consumes the list
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption:
@@ -107,7 +107,7 @@ class SettingOption(Option):
         super().__init__(["--" + name.replace(".", "-")], **more)
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """One sentence, or all that there is to say."""
+        """Show the first sentence, or with ``--help-all`` the full text."""
         row = super().get_help_record(ctx)
         if row is None or SHOWS_ALL in ctx.meta:
             return row

@@ -1,4 +1,4 @@
-"""What commands do for their terminal: print what it won't obey, and go on or stop when it closes."""
+"""Terminal handling: escape control characters, and cope with a terminal that closes."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import sys
 
 
 def stop_signals() -> tuple[signal.Signals, ...]:
-    """The signals that stop a command in order. A closing terminal sends SIGHUP, unless ``nohup`` has us ignore it."""
+    """The signals that stop a command gracefully. A closing terminal sends SIGHUP, unless ``nohup`` is used."""
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         return signal.SIGTERM, signal.SIGINT
     return signal.SIGTERM, signal.SIGINT, signal.SIGHUP
 
 
 def say(line: str) -> None:
-    """Print a line, and go on if nobody reads it."""
+    """Print a line, and ignore a closed output."""
     try:
         print(line, flush=True)
     except OSError:
@@ -23,7 +23,7 @@ def say(line: str) -> None:
 
 
 def printable(text: str) -> str:
-    """The text without the control characters that a terminal would obey."""
+    """Escape the control characters in a text."""
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
 
 

@@ -32,7 +32,7 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
 
 
 def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Pass the command ``config``, a dict."""
+    """Add ``--config``. The command receives it as a dict."""
     return click.option(
         "-c", "--config", multiple=True, callback=_configs, metavar="NAME=VALUE", help="A topic setting."
     )(function)
@@ -107,9 +107,9 @@ async def create(
 @json_option
 @bootstrap_option
 async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
-    """Show who leads the partitions, and the offsets they hold.
+    """Show each partition's leader and offsets.
 
-    Below the partitions are the settings that the topic has of its own.
+    Settings that the topic overrides are listed below the partitions.
     """
     from walrusmq.client.admin import Admin
 
@@ -195,7 +195,7 @@ async def alter(
 ) -> None:
     """Change the settings of a topic, or add partitions.
 
-    With more partitions, the records of a key may go to another one than before.
+    After you add partitions, a key may map to a different partition.
     """
     from walrusmq.client.admin import Admin
 

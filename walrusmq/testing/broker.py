@@ -1,4 +1,4 @@
-"""A broker for one test or many: started in a thread, asked from any other."""
+"""A broker for tests. It runs in its own thread, and any other thread can call it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from walrusmq.testing.topics import create_topic, delete_topics
 T = TypeVar("T")
 
 ANSWER_S = 30.0
-"""How long the broker may take for anything that it is asked here. It takes milliseconds unless the machine is busy."""
+"""The timeout for calls into the broker. They take milliseconds unless the machine is busy."""
 NOT_RUNNING = "this broker isn't running: use it in a with block, or call start() first"
 DEFAULTS = {
     "listen": "127.0.0.1:0",
@@ -34,16 +34,16 @@ DEFAULTS = {
     "fsync": "never",
     "log.segment.delete.delay.ms": 0,
 }
-"""Free ports for all listeners. Its data doesn't outlive the machine, so nothing waits for the disk."""
+"""Free ports for all listeners. The data is temporary, so nothing is synced."""
 
 
 class Broker(Contents):
-    """A Kafka-compatible broker on a port of its own, which leaves nothing behind.
+    """A Kafka-compatible broker that has its own port and cleans up after itself.
 
     >>> with Broker() as broker:
     ...     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
 
-    ``async with`` works too, and ``start`` and ``stop`` where neither fits. It runs in a thread, so clients may block.
+    You can also use ``async with``, or call ``start`` and ``stop``. The broker runs in a thread, so clients may block.
     All methods may be called from any thread. Except for ``wait_for`` and ``wait_for_records``, they return within
     milliseconds, so coroutines may call them too.
     """
@@ -62,10 +62,10 @@ class Broker(Contents):
         self._folder: tempfile.TemporaryDirectory[str] | None = None
         self._disk = TemporaryDisk()
         self._addresses: dict[str, str] = {}
-        """The settings of its listeners once it has started: it keeps them when it restarts."""
+        """The addresses that its listeners bound. A restart reuses them."""
         self._plan = FaultPlan()
         self.clock = Clock()
-        """What time it is for the broker: ``broker.clock.advance(days=8)``."""
+        """The broker's clock: ``broker.clock.advance(days=8)``."""
 
     def __enter__(self) -> Broker:
         self.start()
@@ -95,9 +95,9 @@ class Broker(Contents):
         return f"<Broker {self._addresses.get('listen', 'that is not running')}>"
 
     def start(self) -> None:
-        """Start it, and return once clients can connect.
+        """Start the broker, and return once clients can connect.
 
-        Raises OSError if the port is taken, and SettingError for a setting that doesn't exist or can't have the value.
+        Raises OSError if the port is taken, and SettingError for an unknown setting or an invalid value.
         """
         starting = self._start()
         try:
@@ -107,7 +107,7 @@ class Broker(Contents):
             raise
 
     def stop(self) -> None:
-        """Stop it, and remove its data. Does nothing if it isn't running."""
+        """Stop the broker, and remove its data. Does nothing if it isn't running."""
         if self._thread is None or self._folder is None:
             return
         self._thread.resume()
@@ -118,7 +118,7 @@ class Broker(Contents):
         self._addresses = {}
 
     def restart(self) -> None:
-        """Stop it and start it again, with the same address and data. This also brings back one that was killed."""
+        """Restart the broker with the same address and data. This also works after ``kill``."""
         thread, folder = self._thread, self._folder
         if thread is None or folder is None:
             raise RuntimeError(NOT_RUNNING)
@@ -127,7 +127,7 @@ class Broker(Contents):
         thread.submit(self._begin(folder.name)).result()
 
     def kill(self) -> None:
-        """End it at once, as SIGKILL does: connections close, and requests in progress get no answer.
+        """Kill the broker, like SIGKILL: connections close, and requests in progress get no response.
 
         Its data stays as it is. ``restart`` brings it back.
         """
@@ -139,13 +139,13 @@ class Broker(Contents):
         self._ask(die)
 
     def pause(self) -> None:
-        """Do nothing until ``resume``. Connections stay open, and requests wait, as if its machine stood still."""
+        """Freeze the broker until ``resume``. Connections stay open, and requests wait."""
         self._ask(_nothing)
         assert self._thread is not None, "a running broker has a thread"
         self._thread.pause()
 
     def resume(self) -> None:
-        """Go on after ``pause``."""
+        """Continue after ``pause``."""
         if self._thread is not None:
             self._thread.resume()
 
@@ -162,7 +162,7 @@ class Broker(Contents):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The address that clients take: ``127.0.0.1:41234``."""
+        """The address to give to clients: ``127.0.0.1:41234``."""
         if not self._addresses:
             raise RuntimeError(NOT_RUNNING)
         return self._addresses["listen"]
@@ -174,7 +174,7 @@ class Broker(Contents):
 
     @property
     def internal_address(self) -> str:
-        """Where other nodes join it."""
+        """The address that other nodes use to join this one."""
         return self._addresses["internal.listen"]
 
     def create_topic(self, name: str, *, partitions: int | None = None, **configs: object) -> None:
@@ -187,7 +187,7 @@ class Broker(Contents):
         self._ask(lambda node: create_topic(node, name, partitions, named))
 
     def records(self, topic: str) -> list[Record]:
-        """What consumers of a topic can read now, by partition and offset. Empty if there is no such topic."""
+        """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
         return self._ask(lambda node: records_of(node, topic))
 
     @property
@@ -202,37 +202,37 @@ class Broker(Contents):
         return self._ask(spans_of)
 
     def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
-        """Refuse the next requests of a kind with one of Kafka's errors, and do nothing of what they ask for.
+        """Fail the next requests of this type with a Kafka error, without carrying them out.
 
-        With ``times=None``, that goes on until the fault is cancelled. A with block does so at its end.
+        With ``times=None``, the fault lasts until it is cancelled, for example at the end of a with block.
 
         >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER")
         """
         return self._plan_fault(self._plan.refusal(request, error, times))
 
     def delay(self, request: Request, seconds: float, *, times: int | None = 1) -> Fault:
-        """Serve the next requests of a kind, and answer so much later."""
+        """Serve the next requests of this type, but delay their responses by ``seconds``."""
         return self._plan_fault(self._plan.delay(request, seconds, times))
 
     def drop_connection(
         self, request: Request = "Produce", *, after: Literal["request", "append"] = "request", times: int | None = 1
     ) -> Fault:
-        """Close the connection in place of the next answers to requests of a kind.
+        """Close the connection instead of responding to the next requests of this type.
 
-        After the ``request``, nothing of what it asks for is done. After the ``append``, all of it is, and only the
-        answer is lost.
+        With ``after="request"``, the request isn't carried out. With ``after="append"``, it is, and only the response
+        is lost.
         """
         return self._plan_fault(self._plan.lost_connection(request, after, times))
 
     def expire_session(self, member: Member) -> None:
-        """Take a member out of its group, as if it hadn't been heard of for too long.
+        """Remove a member from its group, as if its session had timed out.
 
         >>> broker.expire_session(broker.groups["billing"].members[0])
         """
         self._ask(lambda node: expire_session(node, member))
 
     def rebalance(self, group: str) -> None:
-        """Have all members of a consumer group join again. Raises LookupError if there is no such group."""
+        """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
         self._ask(lambda node: rebalance(node, group))
 
     def roll_over(self, topic: str) -> None:
@@ -244,11 +244,11 @@ class Broker(Contents):
         self._ask(upkeep.compact)
 
     def apply_retention(self) -> None:
-        """Remove the records that are older than their topic keeps them, or more than it keeps."""
+        """Remove the records that exceed their topic's retention time or size."""
         self._ask(upkeep.apply_retention)
 
     def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
-        """Have a coroutine run where the broker runs, and wait for what it gives."""
+        """Run a coroutine in the broker's thread, and return its result."""
         node, thread = self._node, self._thread
         if thread is None:
             raise RuntimeError(NOT_RUNNING)
@@ -271,7 +271,7 @@ class Broker(Contents):
         return fault
 
     def _check_faults(self, error_type: type[BaseException] | None) -> None:
-        """A test that has failed already says more than faults that it didn't get to."""
+        """Fail for unused faults, unless the test has already failed: that error is more useful."""
         unused = [fault for fault in self._plan.faults if fault.is_unused]
         self._plan.faults.clear()
         if self._asserts_faults_used and unused and error_type is None:
@@ -309,4 +309,4 @@ class Broker(Contents):
 
 
 async def _nothing(_: Node) -> None:
-    """Return once the broker has come to it."""
+    """Do nothing. Running this checks that the broker is up."""

@@ -1,4 +1,4 @@
-"""The broker's calendar, which a test can turn forward."""
+"""The broker's wall clock, which a test can advance."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from walrusmq.broker.runtime.clock import SystemClock
 
 
 class Clock(SystemClock):
-    """What time the broker takes it to be. It runs on from wherever it is set to.
+    """The broker's wall clock. It keeps running after it is advanced.
 
-    Only the calendar moves: what is older than its retention is. Timeouts and sessions go on in real time.
+    Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Several brokers that are one cluster, each of which a test can stop, pause or cut off."""
+"""A cluster of brokers. A test can stop, pause or cut off each of them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_NODES = 9
 
 
 class Cluster(OverTheWire):
-    """Brokers on ports of their own, each in a thread, which leave nothing behind.
+    """A cluster that cleans up after itself. Each broker has its own port and thread.
 
     >>> with Cluster(nodes=3) as cluster:
     ...     producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
@@ -27,7 +27,7 @@ class Cluster(OverTheWire):
     def __init__(self, nodes: int = 3, *, ports: Sequence[int] = (), **settings: Any) -> None:
         """Clients connect to ``ports``, one for each node; without them, all take free ones.
 
-        ``settings`` are those of all nodes, as for ``Broker``.
+        ``settings`` apply to all nodes, as for ``Broker``.
         """
         if not 1 <= nodes <= MAX_NODES:
             raise ValueError(f"a cluster has 1 to {MAX_NODES} nodes here, not {nodes}")
@@ -37,7 +37,7 @@ class Cluster(OverTheWire):
         self._settings = settings
         self._stack = ExitStack()
         self.brokers: tuple[Broker, ...] = ()
-        """Its nodes, from the first on. Each has all that a single ``Broker`` has."""
+        """The nodes, starting with the founder. Each is a full ``Broker``."""
 
     def __enter__(self) -> Cluster:
         self.start()
@@ -64,11 +64,11 @@ class Cluster(OverTheWire):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The addresses of all nodes, as clients take them."""
+        """The addresses of all nodes, to give to clients."""
         return ",".join(broker.bootstrap_servers for broker in self.brokers)
 
     def start(self) -> None:
-        """Start all nodes, and return once any one of them may fail."""
+        """Start all nodes, and wait for the voters to be chosen. With three or more, any one may then fail."""
         if self.brokers:
             raise RuntimeError("this cluster is already running")
         with ExitStack() as stack:
@@ -92,6 +92,6 @@ class Cluster(OverTheWire):
 
     @staticmethod
     def _at_once(do: Callable[[Broker], None], brokers: Sequence[Broker]) -> None:
-        """Do something with several nodes at the same time. Raises what the first of them raises, once all are done."""
+        """Call a function on several nodes in parallel. Waits for all of them, then raises the first error."""
         with ThreadPoolExecutor(MAX_NODES) as threads:
             list(threads.map(do, brokers))

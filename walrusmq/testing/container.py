@@ -15,7 +15,7 @@ POLL_S = 0.05
 
 
 class WalrusMQContainer(DockerContainer):
-    """A broker in a container. It can take the place of testcontainers' ``KafkaContainer``.
+    """A broker in a container. A drop-in replacement for testcontainers' ``KafkaContainer``.
 
     Clients on this machine connect to `get_bootstrap_server`. Clients in containers of the same network connect to port
     9092 of one of its aliases. Both can do so at the same time.

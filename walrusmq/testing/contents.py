@@ -1,4 +1,4 @@
-"""What a test sees of a broker: its records and its consumer groups, whichever broker it is."""
+"""Lets a test inspect the records and consumer groups of any broker."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LOOK_AGAIN_S = 0.005
-"""Between two looks of `Contents.wait_for`."""
+"""The polling interval of `Contents.wait_for`."""
 SHOWN_RECORDS = 10
 OWN_CLIENT_ID = "walrusmq-testing"
-"""Who sends what a test sends itself."""
+"""The client id of this package's own requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,22 +32,22 @@ class Member:
 
     group: str
     id: str
-    """As the broker has named it."""
+    """The member id that the broker assigned."""
     client_id: str
     partitions: tuple[TopicPartition, ...]
-    """What it reads."""
+    """Its assigned partitions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A consumer group, as it was when it was asked for."""
+    """A snapshot of a consumer group."""
 
     name: str
     state: str
-    """Kafka's word for it: ``Stable`` once each member knows what to read, ``Empty`` without members."""
+    """Kafka's name for the state: ``Stable`` once partitions are assigned, ``Empty`` without members."""
     members: tuple[Member, ...]
     offsets: Mapping[TopicPartition, int]
-    """What it has committed: the offset of the record that it reads next."""
+    """The committed offsets. Each is the offset of the next record to read."""
 
     @property
     def topics(self) -> set[str]:
@@ -64,12 +64,12 @@ class Span(NamedTuple):
 
 
 class Contents(ABC):
-    """A look inside. All methods may be called from any thread."""
+    """Inspects a broker. All methods may be called from any thread."""
 
     @property
     @abstractmethod
     def bootstrap_servers(self) -> str:
-        """The address that clients take: ``127.0.0.1:41234``."""
+        """The address to give to clients: ``127.0.0.1:41234``."""
 
     @abstractmethod
     def create_topic(self, name: str, *, partitions: int | None = None, **configs: object) -> None:
@@ -81,7 +81,7 @@ class Contents(ABC):
 
     @abstractmethod
     def records(self, topic: str) -> list[Record]:
-        """What consumers of a topic can read now, by partition and offset. Empty if there is no such topic."""
+        """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
 
     @property
     @abstractmethod
@@ -94,7 +94,7 @@ class Contents(ABC):
 
     @abstractmethod
     def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine in the thread that this has, and wait for what it gives."""
+        """Run a coroutine in this object's thread, and return its result."""
 
     def send(
         self,
@@ -106,7 +106,7 @@ class Contents(ABC):
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> RecordMetadata:
-        """Put a record into a topic, for what is tested to read. Planned faults don't hit it. Raises a ClientError.
+        """Send a record to a topic. Planned faults don't affect it. Raises a ClientError.
 
         >>> broker.send("orders", b"42", key="customer-7")
         """
@@ -124,7 +124,7 @@ class Contents(ABC):
     def lag(self, group: str) -> int:
         """How many records of its topics a consumer group hasn't committed.
 
-        Raises LookupError if there is no such group, or if it hasn't got to any topic yet.
+        Raises LookupError if there is no such group, or if it doesn't read any topic yet.
         """
         groups = self.groups
         found = groups.get(group)
@@ -137,7 +137,7 @@ class Contents(ABC):
         return sum(max(0, span.end - found.offsets.get(where, span.start)) for where, span in spans.items())
 
     def wait_for_records(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
-        """Wait until a topic has so many records, and return all that it has.
+        """Wait until a topic has at least ``count`` records, and return all of them.
 
         Raises AssertionError after ``timeout`` seconds, with the records that were there.
         """
@@ -151,9 +151,9 @@ class Contents(ABC):
         return records
 
     def wait_for(self, condition: Callable[[], T], *, timeout: float = 10) -> T:
-        """Call ``condition`` until what it returns is true, and return that. While it raises, it isn't met.
+        """Call ``condition`` until it returns a true value, and return that. An exception counts as false.
 
-        Raises AssertionError after ``timeout`` seconds, with what it returned last and what the broker had.
+        Raises AssertionError after ``timeout`` seconds, with the last result and a summary of the broker.
 
         >>> broker.wait_for(lambda: broker.lag("billing") == 0)
         """
@@ -173,7 +173,7 @@ class Contents(ABC):
             time.sleep(LOOK_AGAIN_S)
 
     def summary(self) -> str:
-        """What there is, in a line."""
+        """Summarise the topics and groups in one line."""
         sizes: dict[str, int] = {}
         for where, span in self._spans().items():
             sizes[where.topic] = sizes.get(where.topic, 0) + span.end - span.start
@@ -183,12 +183,12 @@ class Contents(ABC):
 
 
 def no_group(name: str, known: Mapping[str, object]) -> LookupError:
-    """Says which groups there are instead."""
+    """The error for an unknown group. It lists the existing ones."""
     return LookupError(f"there is no group {name!r}; there are: {', '.join(sorted(known)) or 'none'}")
 
 
 def _advice() -> str:
-    """What to do if the wait has held up the very clients that it waited for."""
+    """A hint for a wait that blocked the event loop, and so the clients that it waited for."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:

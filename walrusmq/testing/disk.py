@@ -13,19 +13,19 @@ if TYPE_CHECKING:
 
 
 class TemporaryDisk(OsFiles):
-    """Real files, which nothing waits for: they needn't survive the machine.
+    """Real files that are never synced, because they needn't survive a power loss.
 
-    Once it is cut off, they stay as they are, as the files of a process that was killed do.
+    Once the disk is cut off, the files stop changing, as if the process had been killed.
     """
 
     def __init__(self) -> None:
         self.is_cut_off = False
 
     def fdatasync(self, fd: int, /) -> None:
-        """Leave it to the system when to write."""
+        """Skip the sync."""
 
     def sync_folder(self, path: str, /) -> None:
-        """Leave it to the system when to write."""
+        """Skip the sync."""
 
     def open(self, path: str, /, *, create: bool = False) -> int:
         self._check()

@@ -1,4 +1,4 @@
-"""Faults on demand: what goes wrong with the next requests, and whether it did."""
+"""Faults on demand: plan failures for the next requests, and track whether they happened."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ Request = Literal[
     "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup",
     "Heartbeat", "LeaveGroup", "SyncGroup", "CreateTopics", "DeleteTopics", "InitProducerId",
 ]  # fmt: skip
-"""What producers, consumers and applications that create topics send, under Kafka's names."""
+"""The request types that a fault can affect, under Kafka's names."""
 Handler = Callable[[Any, Any], Any]
 Effect = Callable[[Handler, Any, "Context"], Any]
-"""What happens in place of the handler: takes it, the request and its context, and returns what a handler may."""
+"""Replaces a handler. It takes the handler, the request and its context, and returns a handler's result."""
 
 
 class Fault:
-    """Something that goes wrong with requests of one kind, as often as planned. A with block cancels it at its end."""
+    """A planned failure for one request type. As a context manager, it cancels itself on exit."""
 
     def __init__(self, text: str, api_key: int, times: int | None, effect: Effect) -> None:
         if times is not None and times < 1:
@@ -39,7 +39,7 @@ class Fault:
         self._text = text
         self.api_key = api_key
         self.times = times
-        """How often it is to happen. None: each time, until it is cancelled."""
+        """How often it should happen. None: each time, until it is cancelled."""
         self.used = 0
         """How often it has happened."""
         self.effect = effect
@@ -65,7 +65,7 @@ class Fault:
         return self.used < (self.times or 1)
 
     def cancel(self) -> None:
-        """Let it happen no more."""
+        """Cancel the fault."""
         self._is_cancelled = True
 
 
@@ -77,15 +77,15 @@ class FaultPlan:
         self._is_over = asyncio.Event()
 
     def new_route(self, module: str, api_key: int, version: int) -> Route:
-        """A way to a handler that leads past the plan."""
+        """Create a route that checks for planned faults before it calls the handler."""
         route = Route(module, api_key, version)
         route.function = self._unless_planned(api_key, route.function)
         route.long_function = self._unless_planned(api_key, route.long_function)
-        route.remember = None  # what serves repeated requests knows no plan
+        route.remember = None  # the fast path for repeated requests would bypass the plan
         return route
 
     def refusal(self, request: Request, error: str, times: int | None) -> Fault:
-        """Answers with an error. Raises ValueError for one that Kafka doesn't have."""
+        """A fault that responds with an error. Raises ValueError for an unknown error name."""
         api = api_named(request)
         if error not in ErrorCode.__members__ or error == "NONE":
             near = difflib.get_close_matches(str(error).upper(), ErrorCode.__members__, n=1)
@@ -98,7 +98,7 @@ class FaultPlan:
         return Fault(f"fail({request!r}, error={error!r})", api.key, times, effect)
 
     def delay(self, request: Request, seconds: float, times: int | None) -> Fault:
-        """Answers that come late."""
+        """A fault that delays responses."""
 
         def effect(handle: Handler, request: Any, context: Context) -> Any:
             return self._after(handle(request, context), seconds)
@@ -106,7 +106,7 @@ class FaultPlan:
         return Fault(f"delay({request!r}, {seconds:g})", api_named(request).key, times, effect)
 
     def lost_connection(self, request: Request, after: str, times: int | None) -> Fault:
-        """Connections that close in place of an answer."""
+        """A fault that closes the connection instead of responding."""
         effects = {"request": cut_off, "append": cut_off_after}
         if after not in effects:
             raise ValueError(f"a connection is dropped after the request or the append, not after {after!r}")
@@ -114,7 +114,7 @@ class FaultPlan:
         return Fault(text, api_named(request).key, times, effects[after])
 
     def end_delays(self) -> None:
-        """Let all answers go that wait."""
+        """Release all delayed responses."""
         self._is_over.set()
         self._is_over = asyncio.Event()
 
@@ -151,7 +151,7 @@ def cut_off(handle: Handler, request: Any, context: Context) -> Any:
 
 
 def cut_off_after(handle: Handler, request: Any, context: Context) -> Any:
-    """The request is served, and the connection closes in place of the answer."""
+    """The request is served, and the connection closes without a response."""
     return _closing(handle(request, context))
 
 

@@ -1,4 +1,4 @@
-"""Consumer groups as their coordinator sees them, and a push for their members."""
+"""Inspects and disrupts consumer groups through their coordinator."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def groups_of(node: Node) -> dict[str, Group]:
 
 
 async def expire_session(node: Node, member: Member) -> None:
-    """Take a member out of its group. Its next heartbeat tells it. Raises LookupError."""
+    """Remove a member from its group. It finds out at its next heartbeat. Raises LookupError."""
     group = _coordinated(node, member.group)
     codes = group.leave([(member.id, None)], node.coordinator.now_ms())
     node.coordinator.act(group)
@@ -45,7 +45,7 @@ async def expire_session(node: Node, member: Member) -> None:
 
 
 async def rebalance(node: Node, name: str) -> None:
-    """Have all members of a group join again. Raises LookupError."""
+    """Make all members of a group rejoin. Raises LookupError."""
     group = _coordinated(node, name)
     group.rebalance(node.coordinator.now_ms())
     node.coordinator.act(group)

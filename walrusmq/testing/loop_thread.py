@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, so that a broker answers whatever the test's own thread is doing."""
+"""An event loop in its own thread, so that the broker responds even while the test's thread blocks."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class SteadyLoop(asyncio.SelectorEventLoop):
 
 
 def steady_s() -> float:
-    """Real seconds, while a test freezes the time too."""
+    """Real seconds, even while a test freezes time."""
     return SteadyLoop.time()
 
 
@@ -50,7 +50,7 @@ class LoopThread:
         return not self._may_go_on.is_set()
 
     def pause(self) -> None:
-        """Hold the whole loop, and return once it stands still."""
+        """Block the loop, and return once it has stopped."""
         assert self._loop is not None, "started first"
         stands_still = threading.Event()
 
@@ -63,7 +63,7 @@ class LoopThread:
         stands_still.wait()
 
     def resume(self) -> None:
-        """Let the loop go on. Does nothing unless it is paused."""
+        """Resume the loop. Does nothing unless it is paused."""
         self._may_go_on.set()
 
     def stop(self) -> None:

@@ -1,4 +1,4 @@
-"""What a topic holds, read from the broker's own logs: no consumer, and no request that a fault could hit."""
+"""Reads records straight from the broker's logs, so that no fault can affect it."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 READ_BYTES = 1 << 20
 """Read from a partition at a time."""
 RETRY_S = 0.002
-"""Between two looks at a segment whose index is being made."""
+"""The retry interval while a segment's index is being built."""
 
 
 async def records_of(node: Node, topic: str) -> list[Record]:
-    """Every committed record of a topic, by partition and offset. There are none if there is no such topic."""
+    """Every committed record of a topic, by partition and offset. Empty if there is no such topic."""
     known = node.image.topics_by_name.get(topic)
     found: list[Record] = []
     for index in range(len(known.partitions) if known is not None else 0):

@@ -1,6 +1,6 @@
-"""Answers that refuse a request as a whole: the same error wherever a client looks for one.
+"""Responses that fail a whole request, with the same error in every error field.
 
-What the request asked for isn't done.
+The request isn't carried out.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ SAME = {"partition_index": "partition"}
 OFFSETS = ("base_offset", "high_watermark")
 """-1 in an answer with an error."""
 NAMES = ("name", "topic", "topic_id", "index", "partition_index", "member_id", "group_instance_id")
-"""What an answer repeats from the request, to say what the error is about."""
+"""The fields that a response copies from the request, to identify what failed."""
 
 
 def refuse(handle: Callable[[Any, Any], Any], request: Any, context: Context, api: Api, code: ErrorCode) -> Any:
-    """What the handler of a request returns in place of its own answer."""
+    """Build the error response that replaces the handler's."""
     match api.name:
         case "Produce" if request.acks == 0:
-            return CLOSE_CONNECTION  # the only way to tell a producer that takes no answers
+            return CLOSE_CONNECTION  # the only way to signal an error with acks=0
         case "Metadata":
             return _metadata(handle, request, context, code)
         case "FindCoordinator":
@@ -68,7 +68,7 @@ def refuse(handle: Callable[[Any, Any], Any], request: Any, context: Context, ap
 async def _metadata(
     handle: Callable[[Any, Any], Any], request: Any, context: Context, code: ErrorCode
 ) -> MetadataResponse:
-    """The error for each topic, beside the real nodes: a client without any would be lost."""
+    """Fail each topic, but list the real nodes, which the client still needs."""
     request.allow_auto_topic_creation = False
     answer = handle(request, context)
     if not isinstance(answer, EncodedResponse):
@@ -83,7 +83,7 @@ async def _metadata(
 
 
 def _mirrored(asked: Any, kind: type, code: ErrorCode) -> Any:
-    """A struct of an answer with the error, about what the struct of the request names."""
+    """Build the response struct that matches a request struct, with the error set."""
     answer = kind()
     fields = schema_of(kind).fields
     inner = [field for field in fields if isinstance(field.type, Array) and is_declared(field.type.element)]
@@ -112,7 +112,7 @@ def _has_error(kind: type) -> bool:
 
 
 def _first_structs(asked: Any) -> list[Any]:
-    """The first list of structs in a struct: what each of its requests is about."""
+    """The first list of structs in a struct, which holds the items of the request."""
     for field in schema_of(type(asked)).fields:
         if isinstance(field.type, Array) and is_declared(field.type.element):
             return list(getattr(asked, field.name) or ())

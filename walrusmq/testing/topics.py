@@ -34,7 +34,7 @@ async def create_topic(node: Node, name: str, partitions: int | None, configs: M
 
 
 async def delete_topics(node: Node) -> None:
-    """Delete all topics of the users'."""
+    """Delete all topics except internal ones."""
     topics = [topic for topic in node.image.topics.values() if not is_internal(topic.name)]
     await asyncio.gather(*(node.proposer.propose(DeleteTopic(topic_id=topic.id)) for topic in topics))
     await node.proposer.others_have_applied()

@@ -1,4 +1,4 @@
-"""What a broker does by itself in minutes or days, done now."""
+"""Runs the broker's periodic maintenance on demand."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def roll_over(node: Node, topic: str) -> None:
 
 
 async def compact(node: Node) -> None:
-    """Compact every topic that asks for it, up to its last record."""
+    """Compact every topic with compaction enabled, up to its last record."""
     for partition in node.led:
         if partition.config.needs_keys:
             await _seal_records(node, partition)
@@ -29,7 +29,7 @@ async def compact(node: Node) -> None:
 
 
 async def apply_retention(node: Node) -> None:
-    """Remove every record that is past its time, and what exceeds a topic's size."""
+    """Remove the records that exceed their topic's retention time or size."""
     now_ms = node.clock.now_ms()
     for partition in node.led:
         retention_ms = partition.config.retention_ms

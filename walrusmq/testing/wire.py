@@ -1,4 +1,4 @@
-"""A look into any Kafka cluster, by way of its own protocol."""
+"""Inspects any Kafka cluster through the Kafka protocol."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from walrusmq.testing.loop_thread import LoopThread
 T = TypeVar("T")
 
 ANSWER_S = 60.0
-"""How long a look may take."""
+"""The timeout for each call."""
 
 
 class OverTheWire(Contents):
-    """Asks as a client does, in a thread, so that it works beside a running event loop."""
+    """Uses a client in a separate thread, so that it also works while an event loop is running."""
 
     _thread: LoopThread | None = None
 
@@ -30,7 +30,7 @@ class OverTheWire(Contents):
         self._ask(lambda admin: admin.create_topic(name, configs=named, **counts))
 
     def records(self, topic: str) -> list[Record]:
-        """What consumers of a topic can read now, by partition and offset. Empty if there is no such topic."""
+        """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
 
         async def read(admin: Admin) -> list[Record]:
             if topic not in await admin.list_topics():
@@ -76,9 +76,9 @@ class OverTheWire(Contents):
 
 
 class ExistingBroker(OverTheWire):
-    """A broker that runs already, Apache Kafka or another. What a test creates there is deleted at its end.
+    """An existing broker, such as Apache Kafka. Topics and groups that a test creates are deleted afterwards.
 
-    It can't be made to fail: tests that want that are skipped.
+    It doesn't support faults, so tests that use them are skipped.
     """
 
     def __init__(self, bootstrap_servers: str) -> None:
@@ -115,7 +115,7 @@ class ExistingBroker(OverTheWire):
 
     @property
     def bootstrap_servers(self) -> str:
-        """The address that clients take."""
+        """The address to give to clients."""
         return self._bootstrap_servers
 
     async def _clean_up(self, admin: Admin) -> None:
