@@ -16,7 +16,7 @@ Buffer = bytes | bytearray | memoryview
 class Files(Protocol):
     """The calls to the disk that the metadata log makes; ``walrusmq.segments.files`` describes them.
 
-    Paths are absolute texts, sizes and positions bytes. All calls may raise OSError.
+    Paths are absolute strings, sizes and positions bytes. All calls may raise OSError.
     """
 
     def open(self, path: str, /, *, create: bool = False) -> int: ...

@@ -1,4 +1,4 @@
-"""An entry of the metadata log, as it stands on disk.
+"""An entry of the metadata log, as it is stored on disk.
 
     CRC-32C of all that follows | payload size | kind | index | term | payload
 
@@ -15,7 +15,7 @@ from typing import NamedTuple
 from walrusmq.protocol.records.crc import crc32c
 
 MAX_COMMAND_BYTES = 1 << 20
-"""A topic with 20,000 partitions on three nodes each takes 0.4 MB. An entry must fit well into one message of Raft."""
+"""A topic with 20,000 partitions on three nodes each takes 0.4 MB. An entry must fit well into one Raft message."""
 
 _HEADER = struct.Struct(">IIBQQ")
 _AFTER_CRC = struct.Struct(">IBQQ")
@@ -34,9 +34,9 @@ KINDS = (KIND_COMMAND, KIND_NOOP, KIND_CONFIGURATION)
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A command, or what the group has to remember itself, with its place in the log.
+    """A command or one of Raft's own entries, with its position in the log.
 
-    The first index is 1; terms never fall from one entry to the next.
+    The first index is 1; terms never decrease from one entry to the next.
     """
 
     index: int
@@ -46,16 +46,16 @@ class Entry:
 
 
 class Scan(NamedTuple):
-    """What a stretch of bytes holds: entries that follow each other up to ``end``, and what stopped them there."""
+    """The result of a scan: consecutive entries up to ``end``, and why it stopped there."""
 
     entries: list[Entry]
     end: int
     fault: str | None
-    """None: the bytes end, or the wanted entries do, where an entry ends."""
+    """None if the scan ended cleanly at an entry boundary."""
 
 
 def encode_entries(entries: Iterable[Entry]) -> bytes:
-    """The bytes of entries that follow each other."""
+    """Encode consecutive entries."""
     pieces: list[bytes] = []
     for entry in entries:
         covered = _AFTER_CRC.pack(len(entry.payload), entry.kind, entry.index, entry.term)
@@ -66,7 +66,7 @@ def encode_entries(entries: Iterable[Entry]) -> bytes:
 def scan_entries(data: bytes, position: int, next_index: int, term: int, limit_index: int | None = None) -> Scan:
     """Read entries from ``position`` on, up to the one before ``limit_index``, or as far as they are whole.
 
-    ``next_index`` is the index of the first one, ``term`` that of the entry before it. Any bytes may come in.
+    ``next_index`` is the index of the first one, ``term`` that of the entry before it. Any input is safe.
     """
     entries: list[Entry] = []
     size = len(data)

@@ -97,7 +97,7 @@ class Forwarding:
                 await asyncio.sleep(LOOK_FOR_LEADER_S)
 
     async def _forward(self, command: bytes, answer: asyncio.Future[Any], until_s: float) -> bool:
-        """Forward the command to the leader. Returns False if certainly nobody has taken it."""
+        """Forward the command to the leader. Returns False if it definitely wasn't accepted."""
         leader = self._taker.leader
         if leader in (NOBODY, self._node_id) or self._peers is None:
             return False

@@ -63,10 +63,10 @@ class GroupStorage:
     def persist(
         self, hard_state: HardState | None, snapshot: Snapshot | None, entries: Sequence[Entry], previous_term: int
     ) -> None:
-        """Put on stable storage what a member must not forget, in this order.
+        """Persist a member's state, in this order.
 
-        The first of ``entries`` follows one of ``previous_term``, and what the log has from it on is void. Raises
-        OSError, and EntriesRefused or EntriesUncertain as `DurableLog.append`; all may be tried again.
+        The first of ``entries`` follows one of ``previous_term``, and replaces the log from there on. Raises OSError,
+        and EntriesRefused or EntriesUncertain as `DurableLog.append`; all may be tried again.
         """
         if hard_state is not None:
             save_hard_state(self._folder, self._files, hard_state)

@@ -1,7 +1,7 @@
-"""The durable log: entries in files that follow each other, each known by the index of its first entry.
+"""The durable log: entries in consecutive files, each named after the index of its first entry.
 
-What ``append`` has returned for is on stable storage. Opening finds it again whatever happened in between, or refuses.
-Calls block on the disk, and are made by one thread at a time.
+Once ``append`` returns, the entries are on stable storage. Opening the log either finds them again or fails. Calls
+block on the disk, and are made by one thread at a time.
 """
 
 from __future__ import annotations
@@ -30,8 +30,10 @@ from walrusmq.consensus.log_file import (
 logger = logging.getLogger("walrusmq.metadata")
 
 LOG_FILE_BYTES = 1 << 20
-"""The size at which a new file begins. It is small because a start reads the whole last file, and old entries
-are only removed by the file."""
+"""The size at which a new file begins.
+
+It is small because a start reads the whole last file, and old entries are only removed a whole file at a time.
+"""
 
 
 class _LogFile(NamedTuple):
@@ -45,7 +47,7 @@ class _LogFile(NamedTuple):
 class DurableLog:
     """The log of one folder.
 
-    ``append`` after a failed sync goes on in a new file that begins behind the last synced entry: the kernel may have
+    After a failed sync, ``append`` continues in a new file that begins after the last synced entry: the kernel may have
     dropped what it couldn't write, and a later sync of the same file would succeed without it.
     """
 
@@ -81,13 +83,13 @@ class DurableLog:
         return bool(first_indexes(self._files.listdir(self._folder)))
 
     def open(self, after_index: int, after_term: int, *, is_installed: bool = False) -> list[Entry]:
-        """Find the entries behind those that a snapshot stands for, make them durable, and be ready to append.
+        """Load the entries after the snapshot, make them durable, and prepare for appends.
 
-        Where the snapshot ``is_installed`` and a log that goes on from it was never begun, it is begun now. The names
-        in the folder are on stable storage, for the caller has synced it. Raises MetadataDamaged, NewerFormat, OSError.
+        If the snapshot ``is_installed`` and no log continues from it, one is started now. The caller must have synced
+        the folder. Raises MetadataDamaged, NewerFormat, OSError.
         """
         indexes = first_indexes(self._files.listdir(self._folder))
-        # in a log that was begun behind the snapshot and has lost its beginning since, nothing is left from before
+        # a log that was started after the snapshot, and has since lost its beginning, has no older entries left
         may_begin = is_installed and indexes and indexes[0] <= after_index
         if may_begin and not self._goes_on_from(indexes, after_index, after_term):
             logger.warning("%s: the log restarts after entry %d, which came in a snapshot", self._folder, after_index)
@@ -97,7 +99,7 @@ class DurableLog:
         if not indexes or indexes[0] > after_index + 1:
             first = self._path(indexes[0]) if indexes else self._folder
             raise MetadataDamaged(first, f"the entries from {after_index + 1} on are missing before it")
-        # files that a snapshot stands for as a whole aren't read: they are kept for the case that it is damaged
+        # files that the snapshot fully covers aren't read: they are kept in case it is damaged
         needed = [index for index, following in pairwise(indexes) if following > after_index + 1] + indexes[-1:]
         self._first_indexes = indexes
         files = self._without_void(self._read(index) for index in needed)
@@ -122,8 +124,8 @@ class DurableLog:
     def append(self, entries: Sequence[Entry]) -> None:
         """Write and sync entries, with one sync for all.
 
-        Raises EntriesRefused if the disk took none, EntriesUncertain if it failed on the way; the log goes on from
-        the entry before them in both cases, and the next append tries the disk again.
+        Raises EntriesRefused if nothing was written, and EntriesUncertain if the disk failed partway. Either way, the
+        log continues from the previous entry, and the next append retries the disk.
         """
         assert entries[0].index == self.last_index + 1, "entries are consecutive"
         if self._needs_new_file or self._end >= self._file_bytes:
@@ -149,7 +151,7 @@ class DurableLog:
         """Write and sync entries that replace all entries from the first of them on. It follows ``previous_term``.
 
         A crash leaves the old ones or the new ones. Raises EntriesUncertain; the log then ends before the first of
-        them, and the next append sees to it that the old ones are void, whatever the disk has of them.
+        them, and the next append voids any old ones that remain on disk.
         """
         assert entries[0].index <= self.last_index, "only existing entries can be replaced"
         self.last_index, self.last_term = entries[0].index - 1, previous_term
@@ -221,7 +223,7 @@ class DurableLog:
             self._void.pop()
 
     def _goes_on_from(self, indexes: Sequence[int], index: int, term: int) -> bool:
-        """Whether the log has the entry of this index and term, or begins just behind it."""
+        """Whether the log has the entry of this index and term, or begins right after it."""
         following = None
         for first_index in reversed(indexes):
             if first_index <= index + 1:
@@ -283,7 +285,7 @@ class DurableLog:
                 "%s: removed %d unfinished bytes after a crash (entry %d: %s); nothing confirmed is lost",
                 path, len(data) - scan.end, self.last_index + 1, scan.fault,
             )  # fmt: skip
-        # written once more: after a failed sync the kernel takes such pages for clean, and would sync nothing
+        # rewrite them: after a failed sync, the kernel considers these pages clean and wouldn't sync them
         write_all(files, self._fd, data[synced_end : scan.end], synced_end)
         files.fdatasync(self._fd)
         self._write_mark()
@@ -291,13 +293,13 @@ class DurableLog:
             files.fdatasync(self._fd)
 
     def _start_file(self, entries: bytes = b"") -> None:
-        """Go on in a new file behind the last entry, with these entries in it from its beginning. Raises OSError.
+        """Continue after the last entry in a new file that starts with these entries. Raises OSError.
 
-        The next append then tries again, for the reason is still there. It mustn't use the old file: once the new name
-        may be on the disk, entries in the old one are void.
+        The next append then retries. It mustn't use the old file: once the new name may be on the disk, entries in the
+        old one are void.
         """
         first_index = self.last_index + 1
-        # as the folder has it: an attempt that failed may have left a file that nobody here knows of
+        # list the folder, because a failed attempt may have left an unknown file
         voided = [index for index in first_indexes(self._files.listdir(self._folder)) if index > first_index]
         generation = self._generation + bool(voided)
         content = encode_file(LogFileHeader(first_index, self.last_term, generation), entries)
@@ -330,7 +332,7 @@ class DurableLog:
             raise EntriesUncertain("the metadata log couldn't be written or truncated") from cause
 
     def _write_mark(self) -> None:
-        """Write down in the file how far it is synced. If that fails, the entries are safe, and a new file begins."""
+        """Record in the file how far it is synced. If that fails, the entries are safe, and a new file begins."""
         try:
             write_all(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
         except OSError as error:

@@ -5,13 +5,13 @@
     generation  with a CRC-32C; not in format 1, where it is 0
     entries     from ENTRIES_START on
 
-The mark tells a torn tail from lost metadata. It is written after each sync and goes to stable storage with the next
-one, so it may be late, but it never says too much: an entry that isn't whole below it was confirmed once, one above it
-never was acted on. All before the entries lies within one disk sector, which is written whole or not at all.
+The mark distinguishes a torn tail from lost metadata. It is written after each sync and goes to stable storage with the
+next one, so it may lag, but it never overstates. A broken entry below the mark was once confirmed, and one above it
+never was. Everything before the entries lies within one disk sector, which is written whole or not at all.
 
-A file voids what others hold from its first entry on: those that begin before it by its place, those that begin behind
-it if their generation is a lower one. So one rename, by which a file gets its name, puts other entries in the place of
-all that followed. Format 1 is written where the generation is 0.
+A file voids other files' entries from its own first index on. This applies to all files that begin earlier, and to
+later files of a lower generation. So a single rename replaces the whole tail of the log. Format 1 is written if the
+generation is 0.
 """
 
 from __future__ import annotations

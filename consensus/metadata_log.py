@@ -1,8 +1,8 @@
 """The metadata log: runs a member of the Raft group on an event loop, with its disk, its clock and its peers.
 
 The state machine is given as three calls (see ``state_machine``). ``apply(index, term, payload)`` returns a result or
-raises the KafkaError by which it refuses a command; any other error means that this node can't follow the log, and ends
-it.
+raises the KafkaError by which it refuses a command; any other error means that this node can't follow the log, and must
+stop.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ logger = logging.getLogger("walrusmq.metadata")
 T = TypeVar("T")
 
 SNAPSHOT_EVERY_ENTRIES = 5_000
-"""A start replays about this many entries at most (some 100 ms), or as many bytes as the snapshot has."""
+"""A start replays about this many entries at most (about 100 ms), or as many bytes as the snapshot has."""
 THREADS = 2
 """One thread for the log and one for snapshots, so that a large snapshot doesn't hold up proposals."""
 PROPOSAL_TIMEOUT_S = 30.0
@@ -86,7 +86,7 @@ class MetadataLog:
     ) -> None:
         """``on_failure`` is called once if the state machine can't follow the log any more: the node must stop.
 
-        ``on_turn`` is told the time whenever the group has moved on: members, leader, rounds.
+        ``on_turn`` is called with the time whenever the group's state changes: members, leader, rounds.
         """
         self.failure: BaseException | None = None
         """The error that keeps the state machine from following the log."""
@@ -134,7 +134,7 @@ class MetadataLog:
 
     @property
     def term(self) -> int:
-        """The term in which the group takes commands now."""
+        """The current term."""
         return self.core.term
 
     @property
@@ -211,8 +211,8 @@ class MetadataLog:
     def propose(self, command: bytes) -> asyncio.Future[Any]:
         """Propose a command to the group, whichever node leads it.
 
-        The future gives what applying the command returned here, once a majority has it on stable storage, or the
-        KafkaError by which the state machine refused it. Raised through it as well: CommandTooLarge, TooManyProposals,
+        The future returns the result of applying the command here, once a majority has it on stable storage, or the
+        KafkaError by which the state machine refused it. It may also raise CommandTooLarge, TooManyProposals,
         LogNotRunning, NoController and ProposalRefused (it takes no effect), ProposalUncertain. May be called while a
         command is applied: that command is finished first.
         """
@@ -240,7 +240,7 @@ class MetadataLog:
         return answer
 
     def received(self, message: Message) -> None:
-        """A message of another member has come; whether it is one is for the caller to know.
+        """Handle a message from another node. The caller must check that the sender is a member.
 
         Raises UnsoundMessage for one that no healthy member sends.
         """
@@ -263,9 +263,9 @@ class MetadataLog:
         await answer
 
     async def hand_over(self, among: Collection[int], timeout_s: float) -> None:
-        """If this node leads, have a voter ``among`` these do so instead, and wait until it does: then it may stop.
+        """If this node leads, transfer leadership to a voter ``among`` these, and wait for it to take over.
 
-        Where there is none, or nobody takes over within ``timeout_s``, all stays as it is.
+        Nothing changes if there is no such voter, or none takes over within ``timeout_s``.
         """
         if not self._transfer(among, self._monotonic()):
             return
@@ -405,7 +405,7 @@ class MetadataLog:
         if self._persisting is not None or now_s < self._next_try_s or not (self._queue or self._purge_index):
             return
         if self._queue.has_snapshot and self._snapshot_writer is not None:
-            return  # the two would be in each other's way; its end wakes the driver
+            return  # the two would conflict; the driver wakes when it ends
         self._persisted = gathered = self._queue.take()
         purge_index, self._purge_index = self._purge_index, 0
         if not (gathered.must_persist or purge_index):
@@ -455,7 +455,7 @@ class MetadataLog:
             self._send(message)
 
     def _disk_refused(self, gathered: Gathered, error: Exception, now_s: float) -> None:
-        """Tell those who wait what is certain. The next round retries."""
+        """Report the known outcomes to waiting proposals. The next round retries."""
         cause = error.__cause__ or error
         is_certain = not isinstance(error, EntriesUncertain)
         message = f"{error} ({cause}); " + ("nothing was written" if is_certain else "its outcome is unknown")
@@ -471,7 +471,7 @@ class MetadataLog:
             if not gathered.must_persist:
                 return
         self._queue.put_back(gathered)
-        self._transfer(self.core.configuration.voters, now_s)  # what this one can't write waits for it for ever
+        self._transfer(self.core.configuration.voters, now_s)  # entries that this node can't write would wait forever
         self._next_try_s = now_s + RETRY_DISK_S
         asyncio.get_running_loop().call_later(RETRY_DISK_S, self._wake.set)
 
@@ -517,7 +517,7 @@ class MetadataLog:
         self._snapshot_writer = asyncio.get_running_loop().create_task(self._write_snapshot(snapshot))
 
     def _plan_snapshot(self, last: Snapshot, written_bytes: int) -> None:
-        """The next one is due once the log behind the last has both enough entries and the last one's size.
+        """The next snapshot is due once the log since the last one has enough entries, and is at least as large.
 
         So the work per command stays the same however large the image grows.
         """

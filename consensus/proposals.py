@@ -20,10 +20,10 @@ MAX_ROUND_BYTES = 4 << 20
 MAX_UNDECIDED_PROPOSALS = 10_000
 """The most uncommitted proposals. Others wait until some are committed or time out."""
 MAX_REMEMBERED_OUTCOMES = 20_000
-"""Of the latest commands, kept while somebody waits to learn which place his has got from another member."""
+"""How many recent outcomes are kept while a forwarded proposal waits to learn its position."""
 
 Place = tuple[int, int]
-"""Index and term of an entry: what stands there is this proposal, or another one in its stead."""
+"""An entry's index and term. The entry at that index is either this proposal or one that replaced it."""
 
 
 class Proposal(NamedTuple):
@@ -31,7 +31,7 @@ class Proposal(NamedTuple):
 
     payload: bytes
     answer: asyncio.Future[Any]
-    """Gets what applying the command gives, or ``wants_place``: its Place as soon as it has one."""
+    """Gets the command's result or, with ``wants_place``, its Place as soon as it has one."""
     wants_place: bool = False
 
 
@@ -40,7 +40,7 @@ class _Undecided(NamedTuple):
     answer: asyncio.Future[Any]
     until_s: float
     other: _Undecided | None
-    """Another one for the same index: one of the two has lost its place without knowing it."""
+    """Another proposal for the same index. One of the two has been replaced, but that isn't known yet."""
 
 
 class _Outcome(NamedTuple):
@@ -111,7 +111,7 @@ class Proposals:
 
     @contextlib.contextmanager
     def remembering(self) -> Iterator[None]:
-        """Remember the outcome of applied entries while somebody doesn't know his place yet."""
+        """Keep the outcomes of applied entries while a proposal doesn't know its position yet."""
         self._remembering += 1
         try:
             yield

@@ -1,4 +1,4 @@
-"""Snapshots of the state machine on disk: each stands for all entries up to its index.
+"""Snapshots of the state machine on disk: each covers all entries up to its index.
 
     00000000000000005000.snapshot   the name is the last index that it contains
         magic, format version, last index, last term, body size, CRC-32C of the body, CRC-32C of this header; body
@@ -6,7 +6,7 @@
 The body is: whether it came from another node, size of the configuration, the configuration, the state. In format 1 it
 was the state alone.
 
-A snapshot gets its name only once it is on stable storage. Two are kept, so that one bad block isn't the end: the log
+A snapshot gets its name only once it is on stable storage. Two are kept, so that one bad block isn't fatal: the log
 reaches back to the older one.
 """
 
@@ -78,8 +78,8 @@ class SnapshotStore:
     def load(self) -> Snapshot:
         """Load the newest undamaged snapshot. NO_SNAPSHOT if there is none.
 
-        A damaged one is reported and passed over, if an older one is there: whether the log reaches back that far is
-        for the log to say. Raises MetadataDamaged if all are damaged, NewerFormat.
+        A damaged one is logged and skipped if an older one exists. The log then checks that it reaches back that far.
+        Raises MetadataDamaged if all are damaged, NewerFormat.
         """
         indexes = self._indexes()
         damage: MetadataDamaged | None = None

@@ -1,7 +1,6 @@
 """Applies committed entries, in their order, and takes and restores snapshots: one thing at a time, in short turns.
 
-While a snapshot is taken of a large state machine, or a long command is read, what comes next waits. The event loop
-doesn't.
+A large snapshot or a long command delays later entries, but doesn't block the event loop.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class StateMachine:
         self._restore = restore
         self._decided = decided
         self._monotonic = monotonic
-        self._to_apply: deque[Entry] = deque()  # none that the log hasn't in memory
+        self._to_apply: deque[Entry] = deque()  # only entries that the log already holds in memory
         self._steps: Generator[None, None, Any] | None = None
         self._done: Callable[[Any, KafkaError | None], None]
 
@@ -66,7 +65,7 @@ class StateMachine:
         self._to_apply.extend(entries)
 
     def work(self) -> None:
-        """Work for one turn, since others on the event loop wait. Raises what a call raises that isn't a KafkaError."""
+        """Work for one turn, since others on the event loop wait. Propagates all errors except KafkaErrors."""
         until_s = self._monotonic() + APPLY_FOR_S
         while self.has_work:
             if self._steps is None:
@@ -77,12 +76,12 @@ class StateMachine:
                 return
 
     def take_snapshot(self, done: Callable[[bytes], None]) -> None:
-        """Have ``done`` called with a snapshot after `applied_index`. Nothing else may be under way."""
+        """Call ``done`` with a snapshot after `applied_index`. Nothing else may be in progress."""
         assert self._steps is None, "one thing at a time"
         self._run(self._take_snapshot(), lambda data, _: done(data))
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Go on from a snapshot. What is under way is dropped: the snapshot has its outcome."""
+        """Restore a snapshot. Work in progress is dropped, because the snapshot includes its outcome."""
         self._steps = None
         self._run(self._restore(snapshot.data), partial(self._restored, snapshot.last_index))
 

@@ -41,9 +41,9 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def check_files(paths: list[str]) -> int:
-    """Run all vectors of some files; print each mismatch and what could not be run, then the counts, the last line.
+    """Run the vectors in these files. Print each mismatch and skipped vector, and finally the counts.
 
-    A folder stands for the vector files in it. A file of another kind is passed over, with a line that says so.
+    A folder stands for the vector files in it. A file of another kind is skipped with a note.
     """
     passed = failed = skipped = 0
     bad_input = False

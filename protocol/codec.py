@@ -60,7 +60,7 @@ class Codec(Generic[T]):
         """``decode(buffer, position=0) -> (message, end)``.
 
         ``buffer`` is bytes or a memoryview of bytes, and ends where the frame does. A value of a ``records`` field is a
-        memoryview of it; all else is copied. Raises MalformedMessage, and nothing else, for whatever the bytes are.
+        memoryview of it; all else is copied. Raises MalformedMessagefor invalid input, and never anything else.
         """
         from walrusmq.protocol.decoder_compiler import compile_decoder
 
@@ -77,8 +77,8 @@ class Codec(Generic[T]):
     def encode_parts(self) -> EncodeParts[T]:
         """``encode_parts(message, parts)``: values of ``records`` fields are appended as they are, all else as bytes.
 
-        A value of a ``records`` field is bytes, a memoryview, a FileRegion or whatever else has a length. Raises
-        UnencodableMessage, of the kind that fits, and then appends nothing.
+        A value of a ``records`` field is bytes, a memoryview, a FileRegion or whatever else has a length. Raises a
+        subclass of UnencodableMessage, and then appends nothing.
         """
         from walrusmq.protocol.encoder_compiler import compile_encoder
 
@@ -92,7 +92,7 @@ class Codec(Generic[T]):
         return compile_stepped_encoder(self.layout, self.label)
 
     def encode(self, message: T) -> bytes:
-        """Write a message whose records, if any, are in memory. Raises UnencodableMessage, of the kind that fits."""
+        """Write a message whose records, if any, are in memory. Raises a subclass of UnencodableMessage."""
         parts: list[Any] = []
         self.encode_parts(message, parts)
         return parts[0] if len(parts) == 1 else b"".join(parts)

@@ -1,8 +1,8 @@
 """What the compilers of decoders and encoders share: building source code, and grouping fields into ``struct`` calls.
 
-Compiled code does the same as the construct that it is made from, some forty times faster: adjacent fields of fixed
+Compiled code does the same as the construct that it is made from, about forty times faster: adjacent fields of fixed
 width are one call of a precompiled ``struct.Struct``, together with the length or count that follows them; objects are
-made without their constructor; nothing is called that can stand in line.
+made without their constructor; calls are inlined where possible.
 """
 
 from __future__ import annotations

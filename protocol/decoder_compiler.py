@@ -61,7 +61,7 @@ def long_length(buffer: Any, position: int, first: int, max_length: int) -> tupl
 
 
 def skip_tagged_fields(buffer: Any, position: int, limit: int, count: int, left: int) -> tuple[int, int]:
-    """Skip tagged fields, none of which is known; ``count`` is the first byte of their number, before ``position``."""
+    """Skip unknown tagged fields. ``count`` is the first byte of their count, just before ``position``."""
     count, position, left = tagged_field_count(buffer, position, limit, count, left)
     for _ in range(count):
         position = skip_tagged_field(buffer, position, limit)

@@ -89,7 +89,7 @@ class _EncoderWriter:
         self.source = Source()
         self.source.namespace.update(_SHARED_NAMES, LAYOUT=layout)
         self.is_tagged = False
-        """Whether what is written belongs to a tagged field, which is small, and made by a function of its own."""
+        """Whether a tagged field is being written. Those are small, and each has its own function."""
         self.run = Run()
         self.pending_functions: list[Callable[[], None]] = []
 
@@ -160,7 +160,7 @@ class _EncoderWriter:
             self.source.line(f"o.append({self._pack(format, items)})")
 
     def _flush_with(self, condition: str, format: str, item: str | None, otherwise: str) -> None:
-        """Write the run and one thing more that has a short form under a condition, which the run takes in."""
+        """Write the run and one more item. If the item's short form applies, it becomes part of the run."""
         run, items = self.run.take()
         more = [] if item is None else [item]
         if not run:
@@ -181,7 +181,7 @@ class _EncoderWriter:
     def _uuid(self, expression: str) -> None:
         value = self.source.fresh("u")
         self.source.line(f"{value} = {expression}")
-        # struct would cut or fill up another length.
+        # struct would truncate or pad a value of the wrong length.
         with self.source.block(f"if len({value}) != {len(ZERO_UUID)}:"):
             self.source.line("raise ValueError('a UUID has 16 bytes')")
         self.run.add(UUID_FORMAT, value)

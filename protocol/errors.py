@@ -77,7 +77,7 @@ class RequestTimedOut(KafkaError):
 
 
 class BrokerNotAvailable(KafkaError):
-    """The asked node isn't part of the cluster."""
+    """The requested node isn't part of the cluster."""
 
     code = ErrorCode.BROKER_NOT_AVAILABLE
 
@@ -347,7 +347,7 @@ class FetchSessionTopicIdError(KafkaError):
 
 
 class MismatchedEndpointType(KafkaError):
-    """The request is for controllers, or for brokers, and this is the other (KIP-919)."""
+    """The request is for controllers but reached a broker, or the other way round (KIP-919)."""
 
     code = ErrorCode.MISMATCHED_ENDPOINT_TYPE
 
@@ -365,7 +365,7 @@ class TransactionAbortable(KafkaError):
 
 
 class RebootstrapRequired(KafkaError):
-    """The client expects another cluster or node here; it should bootstrap anew (KIP-1102, KIP-1242)."""
+    """The client expects another cluster or node here; it should bootstrap again (KIP-1102, KIP-1242)."""
 
     code = ErrorCode.REBOOTSTRAP_REQUIRED
 
@@ -383,7 +383,7 @@ class InvalidGroupId(KafkaError):
 
 
 class IllegalGeneration(KafkaError):
-    """The generation isn't the group's present one."""
+    """The generation isn't the group's current one."""
 
     code = ErrorCode.ILLEGAL_GENERATION
 
@@ -407,7 +407,7 @@ class InvalidSessionTimeout(KafkaError):
 
 
 class RebalanceInProgress(KafkaError):
-    """The group rebalances; the member should join again."""
+    """The group is rebalancing; the member should join again."""
 
     code = ErrorCode.REBALANCE_IN_PROGRESS
 
@@ -437,7 +437,7 @@ class MemberIdRequired(KafkaError):
 
 
 class GroupMaxSizeReached(KafkaError):
-    """The group has as many members as it may have."""
+    """The group is full."""
 
     code = ErrorCode.GROUP_MAX_SIZE_REACHED
 
@@ -449,6 +449,6 @@ class FencedInstanceId(KafkaError):
 
 
 def error_for(code: int, message: str) -> KafkaError:
-    """The error that another node told of by its code."""
+    """The exception for an error code from another node."""
     known = next((each for each in KafkaError.__subclasses__() if each.code == code), KafkaError)
     return known(message)

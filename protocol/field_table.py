@@ -63,7 +63,7 @@ def _rows(construct: StructAdapter, indent: str) -> Iterator[Row]:
 
 
 def type_name(construct: Any) -> str:
-    """Kafka's name for a type, with ``compact`` before those that are."""
+    """Kafka's name for a type, prefixed with ``compact`` where that applies."""
     compact = "compact " if isinstance(construct, Prefixed) and construct.compact else ""
     match construct:
         case FormatField():

@@ -1,4 +1,4 @@
-"""Other protocols that come to a port by mistake, known by their first bytes."""
+"""Recognises other protocols that reach a port by mistake, from their first bytes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ _TLS_HANDSHAKE = b"\x16\x03"
 
 
 def foreign_protocol(start: bytes) -> str | None:
-    """What ``start``, the first bytes on a connection, most likely begins, if it is none of ours."""
+    """The foreign protocol that a connection's first bytes most likely belong to, if any."""
     if start[:4] in _HTTP_METHODS:
         return "an HTTP request"
     if start[:2] == _TLS_HANDSHAKE:

@@ -38,7 +38,7 @@ _PLAIN_RESPONSE_HEADER = struct.Struct(">i")
 _FLEXIBLE_RESPONSE_HEADER = struct.Struct(">ix")
 
 _header_codecs: dict[tuple[int, ...], Codec[RequestHeader]] = {}
-"""By api key and version; only of versions that exist, so that nobody can fill it."""
+"""By API key and version. Only existing versions are cached, so that clients can't fill it."""
 
 
 class FileHandle(Protocol):
@@ -54,7 +54,7 @@ class FileHandle(Protocol):
 
 
 class FileRegion:
-    """A stretch of a file that goes to a socket without passing through Python; stands for bytes in a message.
+    """A file range that is sent to a socket without passing through Python. It replaces bytes in a message.
 
     Whoever queues it pins the handle, and unpins it when the bytes have left.
     """
@@ -74,7 +74,7 @@ class FileRegion:
 
 
 def read_frame_size(buffer: Any, position: int = 0, max_bytes: int = MAX_FRAME_BYTES) -> int:
-    """Read how many bytes follow the four of the size. Raises MalformedMessage if negative or above the limit."""
+    """Read a frame's four-byte size. Raises MalformedMessage if it is negative or above the limit."""
     size: int = _FRAME_SIZE.unpack_from(buffer, position)[0]
     if not 0 <= size <= max_bytes:
         raise MalformedMessage(f"a frame of {size} bytes, where at most {max_bytes} are allowed")
@@ -82,7 +82,7 @@ def read_frame_size(buffer: Any, position: int = 0, max_bytes: int = MAX_FRAME_B
 
 
 def request_header_version(api_key: int, api_version: int) -> int:
-    """The version of the header before this request; known for any version, even one that the API hasn't got.
+    """The header version for this request. It is defined even for versions that the API doesn't have.
 
     Raises MalformedMessage for an unknown API: its header can't be read, and Kafka closes the connection.
     """
@@ -103,7 +103,7 @@ def response_header_version(api_key: int, api_version: int) -> int:
 
 
 def decode_request_header(buffer: Any, position: int = 0) -> tuple[RequestHeader, int]:
-    """Read a request's header, whichever its version; give it and where the body starts. Raises MalformedMessage."""
+    """Read a request header of any version. Returns it and the body's position. Raises MalformedMessage."""
     try:
         api_and_version = _API_AND_VERSION.unpack_from(buffer, position)
     except struct.error:

@@ -1,6 +1,6 @@
 """Messages as the JSON documents of test vectors, and where two of them differ.
 
-Names begin with a small letter; integers are plain; ``bytes`` and ``records`` are base64, a UUID is URL-safe base64
+Names begin with a lowercase letter; integers are plain; ``bytes`` and ``records`` are base64, a UUID is URL-safe base64
 without padding; tagged fields that hold their default are left out, as on the wire.
 """
 
@@ -21,7 +21,7 @@ from walrusmq.protocol.schema import Field
 
 
 class NotThatMessage(ValueError):
-    """A JSON document isn't one of the message that it should be."""
+    """A JSON document doesn't match the expected message."""
 
 
 def to_json(construct: Any, value: Any) -> Any:
@@ -52,7 +52,7 @@ def _struct_to_json(construct: StructAdapter, message: Any) -> dict[str, Any]:
 
 
 def from_json(construct: Any, document: Any, path: str = "") -> Any:
-    """The value that ``construct`` describes, of its JSON form. Raises NotThatMessage with the path of the fault."""
+    """Convert JSON to the value that ``construct`` describes. Raises NotThatMessage with the path of the error."""
     if document is None:
         return None
     match construct:

@@ -1,9 +1,9 @@
 """From a declaration and a version to a plain construct: the reference that says what the bytes are.
 
-``layout(ProduceRequest, 9)`` parses bytes to a ``ProduceRequest`` and builds them again, with nothing but construct at
-work. A declared class becomes a ``StructAdapter`` (Container to object and back) round a ``construct.Struct`` whose
-members are, in the order of the declaration, the fields of the version, ``Absent`` for those that it hasn't got, and in
-flexible versions ``TaggedFields`` at the end. The compiler walks the same tree and makes fast code of it.
+``layout(ProduceRequest, 9)`` parses bytes to a ``ProduceRequest`` and builds them again, using only construct. A
+declared class becomes a ``StructAdapter`` (Container to object and back) around a ``construct.Struct`` whose members
+are, in the order of the declaration, the fields of the version, ``Absent`` for those that it hasn't got, and in
+flexible versions ``TaggedFields`` at the end. The compiler walks the same tree and generates fast code.
 """
 
 from __future__ import annotations
@@ -30,9 +30,12 @@ TAGGED_FIELDS = "(tagged fields)"
 """The name of the last member of a flexible struct; not one that a field could have."""
 MIN_TAGGED_FIELD_BYTES = 2
 MAX_REQUEST_ELEMENTS = 1 << 17
-"""Elements of arrays and tagged fields that a request may have in all. Each takes about a microsecond of the event loop
-and a hundred bytes, of two or more on the wire: a frame of 100 MiB could stop a node for a minute, and fill its memory.
-It is ten times what a client of 10,000 partitions sends."""
+"""The limit on array elements and tagged fields in a request.
+
+Each can be as small as two bytes on the wire, but costs about a microsecond and a hundred bytes of memory. Without a
+limit, a frame of 100 MiB could stop a node for a minute, and fill its memory. It is ten times what a client of 10,000
+partitions sends.
+"""
 
 
 class Absent(Construct):  # type: ignore[misc]
@@ -66,7 +69,7 @@ class TaggedField:
 
 
 class TaggedFields(Construct):  # type: ignore[misc]
-    """What stands at the end of each struct in a flexible version (KIP-482); parses to the values by name.
+    """The tagged fields that end each struct in a flexible version (KIP-482). Parses to the values by name.
 
     Like Kafka's own reader this one takes tags in any order, and the last of two with the same tag; unlike it, it
     refuses a value that isn't as long as its size says. Unknown tags are skipped.
@@ -145,7 +148,7 @@ def layout(cls: type, version: int) -> StructAdapter:
 
 
 def parse(construct: StructAdapter, data: bytes) -> tuple[Any, int]:
-    """Parse with construct alone; give the message and where it ended. Raises MalformedMessage."""
+    """Parse with construct alone. Returns the message and where it ended. Raises MalformedMessage."""
     stream = BytesIO(data)
     try:
         message = construct.parse_stream(stream, elements_left=max_elements(construct))
@@ -155,12 +158,12 @@ def parse(construct: StructAdapter, data: bytes) -> tuple[Any, int]:
 
 
 def max_elements(construct: StructAdapter) -> int:
-    """How many elements and tagged fields a message may have. Only requests come from strangers."""
+    """How many elements and tagged fields a message may have. Only requests are untrusted."""
     return MAX_REQUEST_ELEMENTS if schema_of(construct.cls).kind == "request" else MAX_LENGTH
 
 
 def build(construct: StructAdapter, message: Any) -> bytes:
-    """Build with construct alone. Raises UnencodableMessage, of the kind that fits."""
+    """Build with construct alone. Raises a subclass of UnencodableMessage."""
     try:
         data: bytes = construct.build(message)
     except ConstructError as error:

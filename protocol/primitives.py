@@ -37,7 +37,7 @@ MAX_STRING_BYTES = 0x7FFF
 MAX_LENGTH = 0x7FFF_FFFF
 """Lengths and counts are 31 bits in every form."""
 MAX_ERROR_TEXT_BYTES = 1000
-"""What people read of an error. One that quotes a name of 32 KB wouldn't fit into a string."""
+"""The limit on an error message. One that quotes a 32 KB name wouldn't fit into a string."""
 UVARINT_BYTES = 5
 VARLONG_BYTES = 10
 
@@ -52,9 +52,9 @@ Float64 = Float64b
 
 
 def read_uvarint(buffer: Any, position: int, max_bytes: int = UVARINT_BYTES) -> tuple[int, int]:
-    """Read seven bits a byte, lowest first, from anything that indexes to bytes; give the value and its end.
+    """Read seven bits a byte, lowest first, from anything that indexes to bytes; return the value and its end.
 
-    Raises MalformedMessage for more than 32 bits in five bytes (64 in ten), IndexError where the buffer ends.
+    Raises MalformedMessage for more than 32 bits in five bytes (64 in ten), IndexError if the buffer ends.
     """
     value = shift = 0
     for _ in range(max_bytes):
@@ -80,7 +80,7 @@ def write_uvarint(value: int) -> bytes:
 
 
 def spend(context: Any, elements: int, path: str) -> None:
-    """Count what a message consists of, where ``layout.parse`` has set a bound. Raises MalformedMessage above it."""
+    """Count elements against the limit that ``layout.parse`` has set, if any. Raises MalformedMessage above it."""
     if "elements_left" in context._params:
         context._params.elements_left -= elements
         if context._params.elements_left < 0:

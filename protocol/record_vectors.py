@@ -1,6 +1,6 @@
 """Test vectors of record batches: ``batch`` in hex, with the header's fields and ``records``, or a list ``batches``.
 
-``valid: false`` must be refused, and so must message sets of magic 0 and 1, which Kafka stopped to take (KIP-724).
+``valid: false`` must be refused, and so must message sets of magic 0 and 1, which Kafka no longer accepts (KIP-724).
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
         transactional_id: str | None = field(String, "3+", nullable="3+", default=None)
         acks: int = field(Int16, "0+")
 
-The decorated class has slots, keyword arguments with defaults, equality and a repr. What costs time to make is
-made when it is first used, since a start declares about a hundred classes and uses a few of them.
+The decorated class has slots, keyword arguments with defaults, equality and a repr. Expensive parts are built on first
+use, since a start declares about a hundred classes and uses a few of them.
 """
 
 from __future__ import annotations
@@ -228,7 +228,7 @@ def _declare(cls: type[T], schema: Schema) -> type[T]:
 
 
 def _make_init(schema: Schema) -> Any:
-    """The constructor of a class as Python would have it written: keyword arguments, each with its default."""
+    """Generate the class's constructor, with a keyword argument and a default for each field."""
     namespace: dict[str, Any] = {"MISSING": MISSING}
     parameters, body = ["self", "*"], ["pass"]
     for each in schema.fields:

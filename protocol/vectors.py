@@ -1,8 +1,8 @@
 """Test vectors: files of JSON lines that say which bytes a message is, run through the codecs both ways.
 
 Each line of a message's file has ``kind``, ``version``, ``variant``, ``message`` and ``bytes`` (hex), and a ``prefix``
-where an int16 stands before them. The files of whole frames, of primitive types and of record batches have lines of
-their own kinds, which are known by their members.
+where an int16 precedes them. The files of whole frames, of primitive types and of record batches have lines of their
+own kinds, which are known by their members.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class UnreadableVectors(Exception):
 
 
 class NotDeclared(Exception):
-    """There is no declaration for what a vector is about, which the message names."""
+    """A vector's message type isn't declared. The error names it."""
 
 
 def read_vectors(path: Path) -> Iterator[tuple[int, Vector]]:
@@ -66,7 +66,7 @@ def read_vectors(path: Path) -> Iterator[tuple[int, Vector]]:
 
 
 def check_vector(file_name: str, vector: Vector) -> list[str]:
-    """Run one vector through the codecs; give what is wrong, nothing where all is well. Raises NotDeclared."""
+    """Run one vector through the codecs, and return any mismatches. Raises NotDeclared."""
     try:
         return list(_check_of(vector)(file_name, vector))
     except (KeyError, TypeError) as error:
@@ -118,7 +118,7 @@ def _check_message(file_name: str, vector: Vector) -> Iterator[str]:
     yield from _check_decoding(tried, data, vector["message"])
     message = from_json(tried.layout, vector["message"])
     if vector.get("variant") == VARIANT_WITH_UNKNOWN_TAGS:
-        # The bytes can't come back, but they must stand for the same message.
+        # The bytes don't round-trip, but they must decode to the same message.
         yield from _check_decoding(tried, tried.encode(message), vector["message"])
     else:
         yield from _check_encoding(tried, message, data)

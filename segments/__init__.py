@@ -1,4 +1,4 @@
-"""The records of this node: partitions as chains of segments, on disk.
+"""This node's records: partitions as chains of segments on disk.
 
 ``SegmentStore`` (store.py) has all partitions of a data folder; ``Partition`` (partition.py) appends,
 and ``PartitionLog`` (partition_log.py), on which it is built, reads.

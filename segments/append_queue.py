@@ -1,9 +1,8 @@
-"""The one door for appends: a batch is appended at once, or it waits its turn in its partition's queue.
+"""Every append goes through here. A batch is appended at once, or waits in its partition's queue.
 
 A batch waits while its records are unpacked, while the partition's segment is being sealed or gets its file, and while
-the disk is slow.
-What comes for the partition meanwhile waits behind it, with one exception: unpacking holds up only what the same sender
-sent later, since nobody else should pay for what a batch unpacks to.
+the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only the same
+sender's batches, so that other clients don't pay for it.
 """
 
 from __future__ import annotations
@@ -36,16 +35,16 @@ logger = logging.getLogger("walrusmq.segments")
 
 MAX_WAITING_BYTES_PER_PARTITION = 1 << 25
 MAX_WAITING_BYTES = 1 << 27
-"""What may wait for one partition, and for all. Past it producers are told to send again: nothing was written."""
+"""The queue limits, per partition and in total. Beyond them, nothing is written and producers must retry."""
 MAX_WAITING_BATCHES_PER_PARTITION = 10_000
 MAX_WAITING_BATCHES = 50_000
-"""And as many batches, since each costs 1.5 KB besides its bytes."""
+"""The same limits in batches, since each has 1.5 KB of overhead."""
 ROOM_FOR_NEWCOMERS = 2
-"""Times these limits for a sender of whom nothing waits yet, so that nobody is kept out by others who send much."""
+"""The limits are multiplied by this for a sender with nothing queued, so that heavy senders can't starve it."""
 MAX_THREADS = 4
 """Threads that unpack batches. Each may hold a batch and what it unpacks to."""
 MAX_TURN_S = 0.005
-"""How long the event loop appends what has waited before it does something else."""
+"""How long the event loop appends queued batches before it yields."""
 
 _new_tuple = tuple.__new__
 
@@ -54,7 +53,7 @@ Done = Callable[["Appended | KafkaError"], None]
 
 
 class Waiting:
-    """A batch that waits."""
+    """A queued batch."""
 
     __slots__ = ("batch", "done", "is_refused", "is_withdrawn", "sender", "size")
 
@@ -68,7 +67,7 @@ class Waiting:
         self.is_withdrawn = False
 
     def withdraw(self) -> None:
-        """Its sender was told that it took too long: don't append it after all, unless that is under way."""
+        """Cancel the append because the request timed out, unless it has already started."""
         self.is_withdrawn = True
 
 
@@ -81,7 +80,7 @@ class HandedOver(NamedTuple):
 
 
 class _Line:
-    """What waits for one partition."""
+    """One partition's queue."""
 
     __slots__ = (
         "is_due",
@@ -100,17 +99,20 @@ class _Line:
         self.ready: deque[Waiting] = deque()
         """In the order in which they will be appended."""
         self.unpacking: dict[int, deque[Waiting]] = {}
-        """By sender: the first is being unpacked, and the others come behind it."""
+        """By sender. The first batch is being unpacked, and the others wait for it."""
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self.is_writing = False
-        """Whether a thread writes the batch that was first, or makes the file that it goes to."""
+        """Whether a thread is writing the first batch, or creating its file."""
         self.is_due = False
-        """Whether the event loop will go on with it."""
+        """Whether it is scheduled on the event loop."""
         self.is_handed_over = False
-        """Whether the next leader has what waited."""
+        """Whether its batches were handed over to the next leader."""
         self.refusal: Callable[[], KafkaError] | None = None
-        """Why no segment can be opened now: a new error for each batch, since one that is raised keeps the batch."""
+        """Why no segment can be opened now.
+
+        Each batch gets a new error, because a raised error keeps its batch alive.
+        """
 
 
 class AppendQueue:
@@ -132,11 +134,10 @@ class AppendQueue:
     def append(
         self, partition: Partition, batch: memoryview, done: Done, sender: int = UNKNOWN_SENDER
     ) -> Appended | Waiting:
-        """Append a batch now and say what that did. Or have a copy of it wait, and tell `done` in a later turn.
+        """Append a batch now and return the result, or queue a copy and call `done` later.
 
-        One of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done.
-        Batches of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was
-        written.
+        A batch of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done. Batches
+        of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was written.
         """
         if len(batch) > MAX_INLINE_BYTES or not (partition.takes_directly or self._takes_now(partition, batch)):
             return self._wait(partition, batch, done, sender)
@@ -146,16 +147,16 @@ class AppendQueue:
             return self._wait(partition, batch, done, sender, refusal=error)
 
     def resume(self, partition: Partition) -> None:
-        """The partition's next segment is open, or the partition is gone: go on with what waits for it."""
+        """Process the partition's queue, now that its next segment is open or the partition is gone."""
         line = self._lines.get(partition)
         if line is not None:
             line.refusal = None
             self._soon(line)
 
     def hand_over(self, partition: Partition) -> list[HandedOver]:
-        """Another node leads the partition from now on: give up what waits for it, in its order.
+        """Remove and return the partition's queued batches, in order, because another node now leads it.
 
-        Whoever takes the batches calls each one's `done`.
+        The caller must call each batch's `done`.
         """
         line = self._lines.pop(partition, None)
         if line is None:
@@ -173,13 +174,13 @@ class AppendQueue:
         return handed_over
 
     def refuse(self, partition: Partition, why: str) -> None:
-        """No segment can be opened now: refuse what waits and what comes, until `resume`."""
+        """Refuse queued and new batches until `resume`, because no segment can be opened."""
         line = self._lines.setdefault(partition, _Line(partition))
         line.refusal = partial(KafkaStorageError, why)
         self._soon(line)
 
     async def stop(self) -> None:
-        """Append what waits, refuse what waits for a segment, and end the threads."""
+        """Append the queued batches, refuse those that wait for a segment, and stop the threads."""
         for line in self._lines.values():
             if not line.partition.is_open and line.refusal is None:
                 line.refusal = partial(NotLeaderOrFollower, "the node is shutting down: nothing was written")
@@ -191,7 +192,7 @@ class AppendQueue:
         self._slow_writes.stop()
 
     def _takes_now(self, partition: Partition, batch: memoryview) -> bool:
-        """Whether nothing keeps the batch from being appended. Notes whether the next ones needn't ask."""
+        """Whether the batch can be appended now. Also records whether later ones can skip this check."""
         if partition.is_gone:
             raise partition.gone()
         if partition in self._lines or not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
@@ -230,7 +231,7 @@ class AppendQueue:
         return waiting
 
     def _is_full(self, line: _Line, size: int, sender: int) -> bool:
-        """One batch may always wait, however large the topic lets it be."""
+        """Whether the queue is full. One batch always fits, however large the topic allows it to be."""
         room = 1 if sender in self._waiting_of else ROOM_FOR_NEWCOMERS
         return bool(self.waiting_batches) and (
             line.waiting_bytes + size > MAX_WAITING_BYTES_PER_PARTITION * room
@@ -248,7 +249,7 @@ class AppendQueue:
             batches.append(waiting)
 
     def _unpack(self, line: _Line, sender: int) -> None:
-        """Have the sender's next batch unpacked that needs it. Those before it are ready."""
+        """Start unpacking the sender's next batch that needs it. Those before it are ready."""
         batches = line.unpacking[sender]
         while batches:
             waiting = batches[0]
@@ -289,7 +290,7 @@ class AppendQueue:
             asyncio.get_running_loop().call_soon(self._go_on)
 
     def _go_on(self) -> None:
-        """Append what is ready, the partitions in turn, for as long as others may wait for the event loop."""
+        """Append ready batches, one partition after another, until it is time to yield."""
         ends_s = perf_counter() + MAX_TURN_S
         while self._due and perf_counter() < ends_s:
             line = self._due.popleft()
@@ -323,7 +324,7 @@ class AppendQueue:
             self._lines.pop(partition, None)
 
     def _outcome(self, line: _Line, waiting: Waiting) -> Appended | KafkaError | None:
-        """What came of an append; None while a thread writes it."""
+        """The outcome of an append, or None while a thread writes it."""
         partition, now_ms = line.partition, self._now_ms()
         try:
             refusal = line.refusal() if line.refusal is not None else None
@@ -340,7 +341,7 @@ class AppendQueue:
             return append_error(partition, error)
 
     def _make_file(self, line: _Line) -> None:
-        """Have a thread make the file of a new segment: the event loop can't wait for a busy disk."""
+        """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""
         line.is_writing = True
         log = line.partition.log
         log.folder.is_made = True
@@ -356,7 +357,7 @@ class AppendQueue:
         self._soon(line)
 
     def _written(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
-        """A thread has written the batch that was first, or failed to."""
+        """Called when a thread has written the first batch, or has failed to."""
         line.is_writing = False
         if isinstance(outcome, SegmentStopped):
             line.ready.appendleft(waiting)
@@ -365,7 +366,7 @@ class AppendQueue:
         self._soon(line)
 
     def _tell(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
-        """The batch waits no more."""
+        """Dequeue a batch, and report its outcome."""
         self._count_off(line, waiting)
         _tell(line.partition, waiting, outcome)
 
@@ -382,7 +383,7 @@ class AppendQueue:
 
 
 def _tell(partition: Partition, waiting: Waiting, outcome: Appended | KafkaError) -> None:
-    """Whatever fails in telling what came of a batch, the others go on."""
+    """Report a batch's outcome. A failing callback doesn't affect other batches."""
     try:
         waiting.done(outcome)
     except Exception:
@@ -390,5 +391,5 @@ def _tell(partition: Partition, waiting: Waiting, outcome: Appended | KafkaError
 
 
 def _unpacked(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
-    """On a thread: the batch as it is to be appended. Works on a copy, since `batch` may meanwhile be handed over."""
+    """On a thread, prepare the batch for appending. Works on a copy, since `batch` may be handed over meanwhile."""
     return prepared(memoryview(bytearray(batch)), config, now_ms)

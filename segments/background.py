@@ -1,4 +1,4 @@
-"""Threads for work that may take long, and how such work lets the event loop have its turn."""
+"""Threads for slow work, paced so that they don't starve the event loop."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ Client = tuple[int, int]
 """Its address and its connection."""
 
 BUSY_S = 0.001
-"""How long a thread computes before it lets go of the interpreter: the event loop waits so long at the most."""
+"""How long a thread computes before it releases the GIL. The event loop waits at most this long."""
 PAUSE_S = 0.0002
-"""How long it lets go: less, and the waiting thread may not wake in time to get it."""
+"""How long it releases the GIL. Any shorter, and the waiting thread may not wake in time."""
 
 
 SHARE_S = 0.1
-"""Time on shared threads that makes a difference in who is next."""
+"""The granularity at which clients' thread time is compared."""
 PERIOD_S = 10.0
-"""How long it is remembered who has used how much."""
+"""How long clients' thread time is remembered."""
 
 
 class WorkStopped(Exception):
@@ -47,7 +47,7 @@ class Pace:
         self._paused_s = time.perf_counter()
 
     def stop(self) -> None:
-        """From any thread: have the work end at its next step."""
+        """Make the work end at its next step. Safe to call from any thread."""
         self._is_stopped.set()
 
     def step(self) -> None:
@@ -64,10 +64,10 @@ MAX_REMOVAL_DELAY_S = 86_400.0
 
 
 class Background:
-    """One thread, made at the first use, that does one piece of work after the other.
+    """One thread, started on first use, that runs jobs in order.
 
-    A store has three: what appends wait for (making files, writing indexes) doesn't wait for clients' searches nor for
-    removals, and the commit thread waits for none of them. Called on the event loop's thread.
+    A store has three, so that work that appends need (creating files, writing indexes) never waits for searches or
+    removals. The commit thread waits for none of them. Called on the event loop's thread.
     """
 
     def __init__(self, name: str) -> None:
@@ -75,7 +75,7 @@ class Background:
         self._executor: ThreadPoolExecutor | None = None
 
     def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
-        """Have `work` done after what was given before; the future has its result or its exception."""
+        """Queue `work`. The future gets its result or exception."""
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
 
@@ -83,7 +83,7 @@ class Background:
         return asyncio.get_running_loop().run_in_executor(self._executor, work)
 
     def start(self, what: str, work: Callable[[], None]) -> None:
-        """As `run`, for work that nobody waits for: when it fails, the log says so."""
+        """Like `run`, for work that nobody waits for. Failures are logged."""
 
         def ended(future: asyncio.Future[None]) -> None:
             if not future.cancelled() and (error := future.exception()) is not None:
@@ -92,7 +92,7 @@ class Background:
         self.run(work).add_done_callback(ended)
 
     async def stop(self) -> None:
-        """End the thread once all that was given is done."""
+        """Stop the thread once all queued work is done."""
         if self._executor is not None:
             await self.run(_nothing)
             executor, self._executor = self._executor, None
@@ -100,9 +100,9 @@ class Background:
 
 
 class FairThreads:
-    """Threads that clients share. Each client has one piece of work done at a time, and whoever has used least is next.
+    """Threads that clients share. Each client runs one job at a time, and the one with the least usage goes next.
 
-    So a client that has much to do waits for itself, and others wait little. Called on the event loop's thread.
+    So a busy client mostly delays itself. Called on the event loop's thread.
     """
 
     def __init__(self, name: str, threads: int) -> None:
@@ -119,7 +119,7 @@ class FairThreads:
         self._executor: ThreadPoolExecutor | None = None
 
     def run(self, client: Client, work: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
-        """Have `work` done after what the client gave before. `done` gets its result or exception in a later turn."""
+        """Queue `work` after the client's earlier jobs. `done` gets its result or exception in a later turn."""
         waiting = self._waiting.get(client)
         if waiting is None:
             waiting = self._waiting[client] = deque()
@@ -173,19 +173,19 @@ class FairThreads:
 
 
 class Removals:
-    """Files that aren't needed any more, and stay for a while. After a crash the next start removes them.
+    """Removes obsolete files after a delay. After a crash the next start removes them.
 
-    They have a thread of their own: to remove a topic of 10,000 partitions takes seconds.
+    Removals have their own thread, because removing a topic with 10,000 partitions takes seconds.
     """
 
     def __init__(self, writes: Background) -> None:
-        """``writes`` may still have something to write where something is to be removed: that comes first."""
+        """Work that is pending on ``writes`` runs first, because it may touch the files to be removed."""
         self._writes = writes
         self._background = Background("walrus-removals")
         self._waiting: dict[asyncio.TimerHandle, tuple[str, Callable[[], None]]] = {}
 
     def add(self, what: str, work: Callable[[], None], delay_ms: int) -> None:
-        """Have `work` done once the delay is over. Called on the event loop's thread."""
+        """Run `work` after the delay. Called on the event loop's thread."""
 
         def begin() -> None:
             del self._waiting[timer]
@@ -198,20 +198,20 @@ class Removals:
             self.start(what, work)
 
     def start(self, what: str, work: Callable[[], None]) -> None:
-        """Have `work` done as soon as may be."""
+        """Run `work` as soon as possible."""
         self._writes.run(_nothing).add_done_callback(lambda _: self._background.start(what, work))
 
     def hurry(self) -> None:
-        """Begin with all of it now."""
+        """Start all delayed removals now."""
         waiting, self._waiting = self._waiting, {}
         for timer, (what, work) in waiting.items():
             timer.cancel()
             self.start(what, work)
 
     async def stop(self) -> None:
-        """End the thread once all is removed. The thread for writes has ended."""
+        """Stop the thread once everything is removed. The write thread has already stopped."""
         await self._background.stop()
 
 
 def _nothing() -> None:
-    """Work that shows by its end that all before it is done."""
+    """A no-op job. When it finishes, all earlier jobs have finished."""

@@ -1,4 +1,4 @@
-"""A partition's sealed segments in order: which has an offset, a time or an epoch, and which are past their time.
+"""A partition's sealed segments in order, with lookups by offset, time and epoch, and with retention.
 
 Lookups bisect over the chain's facts: their cost hardly grows with its length.
 """
@@ -37,21 +37,21 @@ class Chain:
         return len(self.sealed)
 
     def at_offset(self, offset: int) -> int:
-        """The place in the chain of the segment that `offset` falls into; -1 before all."""
+        """The index of the segment that contains `offset`, or -1 if the offset is before all of them."""
         return bisect_right(self._first_offsets, offset) - 1
 
     def at_timestamp(self, timestamp: int) -> int:
-        """The place of the first segment with a record of that time or later; the chain's length where none has."""
+        """The index of the first segment with a record at or after that time, or else the chain's length."""
         if self._max_timestamps is None:
             self._max_timestamps = list(accumulate((facts.max_timestamp for facts in self.sealed), max))
         return bisect_left(self._max_timestamps, timestamp)
 
     def at_epoch(self, epoch: int) -> int:
-        """The place of the first segment with a greater leader epoch; the chain's length where none has."""
+        """The index of the first segment with a greater leader epoch, or else the chain's length."""
         return bisect_right(self.sealed, epoch, key=lambda facts: facts.leader_epoch)
 
     def log(self, place: int) -> SealedLog:
-        """The log of the segment at a place."""
+        """The log of the segment at an index."""
         facts = self.sealed[place]
         log = self._logs.get(facts.id)
         if log is None:
@@ -59,7 +59,7 @@ class Chain:
         return log
 
     def add(self, log: SealedLog) -> None:
-        """The open segment was sealed."""
+        """Add a newly sealed segment."""
         facts = log.facts
         assert not self.sealed or self.sealed[-1].end_offset <= facts.first_offset, "an overlap in the chain"
         self.sealed.append(facts)
@@ -68,7 +68,7 @@ class Chain:
         self._max_timestamps = None
 
     def drop_below(self, offset: int) -> list[SealedSegment]:
-        """Take away the segments that end at or before `offset`; returns their facts."""
+        """Remove the segments that end at or before `offset`, and return their facts."""
         count = bisect_right(self.sealed, offset, key=lambda facts: facts.end_offset)
         dropped = self.sealed[:count]
         del self.sealed[:count]
@@ -79,13 +79,13 @@ class Chain:
         return dropped
 
     def replace(self, place: int, facts: SealedSegment) -> None:
-        """The segment at a place has been compacted: its log is another from now on."""
+        """Replace the segment at an index with its compacted generation."""
         self._let_go(self.sealed[place].id)
         self.sealed[place] = facts
         self._max_timestamps = None
 
     def remove(self, place: int) -> None:
-        """Nothing is left of the segment at a place."""
+        """Remove the segment at an index, because nothing is left of it."""
         self._let_go(self.sealed[place].id)
         del self.sealed[place]
         del self._first_offsets[place]
@@ -97,7 +97,7 @@ class Chain:
             log.close()
 
     def close(self) -> None:
-        """Let go of all files."""
+        """Close all files."""
         for log in self._logs.values():
             log.close()
 
@@ -111,12 +111,12 @@ def expired(
     log_start_offset: int,
     written_ms: Callable[[SealedSegment], int],
 ) -> int | None:
-    """Where the log may begin from now on; None where everything is to stay.
+    """The new log start offset under retention, or None if nothing has expired.
 
-    `open_size` is the open segment's bytes; a negative limit is none. As in Kafka, segments go whole and oldest first:
-    by age when their largest timestamp (ms) is too old (for one without timestamps `written_ms` says when its file was
-    written), by size as long as what is left is still `retention_bytes` or more; and those that were sealed when all in
-    them had been deleted already.
+    `open_size` is the open segment's size in bytes. A negative limit means no limit. As in Kafka, whole segments are
+    removed, oldest first. A segment expires by age if its largest timestamp (ms) is too old. Without timestamps,
+    `written_ms` gives its file's time. It expires by size if at least `retention_bytes` remain without it. It also
+    expires if all its records were deleted before it was sealed.
     """
     start: int | None = None
     excess = open_size + sum(facts.size_bytes for facts in sealed) - retention_bytes if retention_bytes >= 0 else -1

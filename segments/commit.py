@@ -1,7 +1,7 @@
-"""Syncs of appended batches: the one thread that makes them, who waits for them, and what is counted.
+"""Group commit: the thread that syncs appended batches, the callbacks that wait for it, and its counters.
 
-The loop hands over where each log ended at that moment; the thread syncs after that, so what it reports was on disk.
-While one round runs, the next gathers: thousands of waiting batches share a sync.
+The loop passes each log's current end to the thread, which then syncs. So everything up to that end is on disk when it
+reports back. While one round runs, the next one accumulates, so thousands of batches share a sync.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from walrusmq.segments.log.partition_folder import UNSYNCED
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_REPORT_S = 0.004
-"""What one turn of the loop spends on reports: a sync of thousands of logs is told over several turns."""
+"""How long one loop iteration reports sync results. A sync of thousands of logs is reported over several."""
 MAX_PINNED = 256
-"""Descriptors that waiting syncs hold beside the pool's; past it the thread opens a file by its path."""
+"""The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
 
 
 class LogSync:
@@ -71,7 +71,7 @@ class CommitThread:
         self._ended: asyncio.Future[None] | None = None
 
     def request(self, log: OpenLog, done: SyncDone) -> None:
-        """Sync soon: what is appended in this turn of the loop shares the sync. `done` is called on the loop."""
+        """Sync soon: all appends of this loop iteration share the sync. `done` is called on the loop."""
         wanted = self._wanted
         if log not in wanted:
             if not wanted:
@@ -79,7 +79,7 @@ class CommitThread:
             wanted[log] = done
 
     def request_later(self, log: OpenLog, done: SyncDone) -> None:
-        """Sync within `fsync.interval.ms`, behind whatever is urgent."""
+        """Sync within `fsync.interval.ms`, after any urgent syncs."""
         dirty = self._dirty
         if log not in dirty:
             if not dirty:
@@ -87,12 +87,12 @@ class CommitThread:
             dirty[log] = done
 
     def request_within(self, log: OpenLog, done: SyncDone, delay_ms: int) -> None:
-        """Sync when `flush.ms` have passed since the first of these calls that no sync has answered."""
+        """Sync at most `flush.ms` after the first call since the last sync."""
         if log not in self._timers:
             self._timers[log] = self._running_loop().call_later(delay_ms / 1000, self._due, log, done)
 
     def forget(self, log: OpenLog) -> None:
-        """The log goes away: don't begin another sync of it."""
+        """Start no more syncs of a log that is being removed."""
         self._wanted.pop(log, None)
         self._dirty.pop(log, None)
         timer = self._timers.pop(log, None)
@@ -100,7 +100,7 @@ class CommitThread:
             timer.cancel()
 
     async def stop(self) -> None:
-        """End the thread once what was handed over is synced and reported."""
+        """Stop the thread once all pending syncs are done and reported."""
         if self._timer is not None:
             self._timer.cancel()
         for timer in self._timers.values():
@@ -144,7 +144,7 @@ class CommitThread:
             self._queue.put((LogSync(log, handle, done), is_urgent))
 
     def _report(self, finished: list[LogSync]) -> None:
-        """On the loop: what one round has synced, or failed to."""
+        """On the loop, report the results of one round."""
         observe = self._counters.observe_sync
         for sync in finished:
             if observe is not None and sync.seconds:
@@ -169,7 +169,7 @@ class CommitThread:
                 self._running_loop().call_soon(self._report_some)
 
     def _run(self) -> None:
-        """The thread. All urgent logs that have gathered go first in each round, then one of the others."""
+        """The thread's main loop. Each round syncs all urgent logs, then one of the others."""
         assert self._loop is not None
         later: deque[LogSync] = deque()
         must_end = False
@@ -192,7 +192,7 @@ class CommitThread:
             self._ended.set_result(None)
 
     def _gather(self, *, wait: bool) -> tuple[list[_Handed], bool]:
-        """What was handed over until now, and whether that is all there will be."""
+        """Collect the pending requests, and whether they are the last."""
         handed: list[_Handed] = []
         try:
             item = self._queue.get(block=wait)
@@ -209,7 +209,7 @@ class CommitThread:
         return handed, False
 
     def _sync_all(self, syncs: list[LogSync]) -> None:
-        """Sync each log once, though it was handed over several times: the last time, it ended furthest."""
+        """Sync each log once, even if it was requested several times. The last request has the furthest end."""
         last = {sync.log: sync for sync in syncs}
         for log, sync in last.items():
             if log.sync_error is None:
@@ -243,12 +243,15 @@ class CommitThread:
             counters.syncs += 1
 
     def _mark(self, log: OpenLog) -> None:
-        """Let a process that is started after a kill know of the failure; a power loss takes mark and cache alike."""
+        """Record the failure for the next process, in case of a kill.
+
+        A power loss drops both this mark and the cache.
+        """
         with suppress(OSError):
             self._files.close(self._files.open(log.folder.file(log.facts.id, UNSYNCED), create=True))
 
     def _sync_by_path(self, path: str) -> None:
-        """The pool had to close the file before its sync; Linux (since 4.17) tells of earlier write errors here too."""
+        """Sync a file that the pool had to close. Linux (since 4.17) still reports its earlier write errors."""
         fd = self._files.open(path)
         try:
             self._files.fdatasync(fd)
@@ -260,7 +263,7 @@ Acknowledged = Callable[[KafkaError | None], None]
 
 
 def settles(outcome: asyncio.Future[KafkaError | None]) -> Acknowledged:
-    """A callback that gives a future its result, unless whoever waited for that has gone."""
+    """A callback that resolves a future, unless it was cancelled."""
 
     def settle(error: KafkaError | None) -> None:
         if not outcome.done():
@@ -281,19 +284,19 @@ class Acknowledgements:
         return len(self._waiting or ())
 
     def add(self, end_offset: int, callback: Acknowledged) -> None:
-        """Have `callback` called once the log is synced up to `end_offset`, after those added before."""
+        """Call `callback` once the log is synced up to `end_offset`, after those added before."""
         if self._waiting is None:
             self._waiting = deque()
         self._waiting.append((end_offset, callback))
 
     def release(self, synced_offset: int) -> None:
-        """The log is synced up to there."""
+        """Run the callbacks up to the synced offset."""
         waiting = self._waiting
         while waiting and waiting[0][0] <= synced_offset:
             waiting.popleft()[1](None)
 
     def fail(self, error: KafkaError) -> None:
-        """None of them will ever be acknowledged."""
+        """Fail all waiting callbacks."""
         waiting, self._waiting = self._waiting, None
         for _, callback in waiting or ():
             callback(error)
@@ -316,7 +319,7 @@ class StoreCounters:
         self.syncs = 0
         """Calls of fdatasync for log files on the commit thread."""
         self.sync_seconds = 0.0
-        """Time spent in them, with the folders that were synced beside."""
+        """Time spent in them, including folder syncs."""
         self.sync_began_at = 0.0
         """When the running sync began; 0 if there is none."""
         self.observe_sync: Callable[[float, int], None] | None = None

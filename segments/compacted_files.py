@@ -1,7 +1,7 @@
 """The files of a compaction: it reads a partition's sealed segments and writes new generations of their logs.
 
-It runs on a thread of its own. Nothing that is there is changed: a new generation has files of its own, which count
-from the moment at which the metadata log has recorded them, and are removed as leftovers if it never does.
+It runs on a thread of its own. Existing files never change. A new generation gets new files, which take effect once the
+metadata log records them. If it never does, they are removed as leftovers.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ if TYPE_CHECKING:
     from walrusmq.protocol.records.header import BatchHeader
 
 WRITE_BYTES = 1 << 20
-"""Compacted log that is held in memory before it is written."""
+"""How much compacted data is buffered before it is written."""
 
 CLEANED_FILE = "cleaned"
-"""Beside the segments: how far they have been compacted. Without it all of them count as new."""
+"""Records how far the segments have been compacted. Without it, they all count as new."""
 _KIND = b"WQcc"
 _VERSION = 1
 _OFFSET = Struct("<q")
 
 
 def read_cleaned_offset(files: Files, folder: PartitionFolder) -> int:
-    """The offset before which all has been compacted; 0 where no file says so. Raises OSError."""
+    """The offset up to which the log is compacted, or 0 without a file. Raises OSError."""
     data = read_whole(files, f"{folder.path}/{CLEANED_FILE}")
     payload = unwrap(_KIND, _VERSION, data) if data else None
     return 0 if payload is None else int(_OFFSET.unpack(payload)[0])
 
 
 def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int) -> None:
-    """Note that all before an offset has been compacted. Raises OSError."""
+    """Record the offset up to which the log is compacted. Raises OSError."""
     write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _OFFSET.pack(offset)))
 
 
@@ -62,7 +62,7 @@ def first_timestamp(files: Files, folder: PartitionFolder, facts: SealedSegment)
 
 
 class CompactedFiles:
-    """Those of one partition in one round. `note` goes over what is new, then `compact` over each segment up to there.
+    """One partition's files in one round. `note` reads the new records, then `compact` rewrites each segment.
 
     Every call may raise OSError, DamagedLog, and WorkStopped once its pace was stopped.
     """
@@ -74,7 +74,7 @@ class CompactedFiles:
         self._pace = pace
 
     def note(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
-        """Take in the keys of the segments' batches from an offset on, as many as there is room for."""
+        """Collect keys from an offset on, until the key map is full."""
         for facts in segments:
             for header, data in self._batches(facts):
                 if header.last_offset < from_offset:
@@ -88,9 +88,9 @@ class CompactedFiles:
     def compact(
         self, facts: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
     ) -> SealedSegment | None:
-        """Write a segment's next generation; its facts, of size 0 where nothing is left; None where all of it stays.
+        """Write a segment's next generation and return its facts. Size 0 means empty, and None means unchanged.
 
-        Where it may not leave the chain, its last batch stays whatever becomes of the records.
+        If the segment must stay in the chain, its last batch is kept, even without records.
         """
         writer = _Writer(self._files, self._folder, facts, generation)
         unchanged_bytes = 0
@@ -131,7 +131,7 @@ class CompactedFiles:
 
 
 class _Writer:
-    """A new generation of a segment's log in the making."""
+    """Writes a new generation of a segment's log."""
 
     def __init__(self, files: Files, folder: PartitionFolder, facts: SealedSegment, generation: int) -> None:
         self._files = files
@@ -157,7 +157,7 @@ class _Writer:
             self._write()
 
     def finish(self) -> SealedSegment:
-        """All is added: sync it, and find its facts."""
+        """Sync the file, and return its facts."""
         self._write()
         files, facts = self._files, self._facts
         files.fdatasync(self._fd)
@@ -176,7 +176,7 @@ class _Writer:
         )
 
     def discard(self) -> None:
-        """It isn't needed after all."""
+        """Discard the new generation."""
         self._close()
         self._folder.remove_log(self._facts.id, self._generation)
 

@@ -1,11 +1,10 @@
 """Compaction of a partition's sealed segments: of each key only the last value stays (Kafka's cleaner).
 
-This decides, and touches no file. `plan_cleaning` says which segments are due. Then batches go in and batches come out,
-one at a time, in two passes: `NewestOffsets.note` takes in what is to be compacted, and `compacted` goes over each
-segment of it. Offsets, their order and a batch's producer fields stay.
+This module does no I/O. `plan_cleaning` says which segments are due. Then batches go in and batches come out, one at a
+time, in two passes: `NewestOffsets.note` collects the keys, and `compacted` rewrites each segment. Offsets, their order
+and a batch's producer fields stay.
 
-A batch whose records can't be read (malformed, or more than a batch may have) stays as it is, and so does what it might
-replace.
+A batch whose records can't be read (malformed or too large) is kept, and so are the records that it might replace.
 """
 
 from __future__ import annotations
@@ -32,8 +31,7 @@ from walrusmq.protocol.records.varints import wrapped
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
 
 HASH_BYTES = 16
-"""Two keys with the same hash would be taken for one; of 128 bits that doesn't happen. Shorter keys stand for
-themselves."""
+"""Keys with the same hash would be confused, which doesn't happen with 128 bits. Shorter keys aren't hashed."""
 DEFAULT_MAX_KEYS = 1_000_000
 """Keys that one round remembers: about 150 MB. A log with more is compacted in several rounds."""
 
@@ -44,7 +42,7 @@ class CleaningPlan(NamedTuple):
     dirty: list[SealedSegment]
     """The sealed segments that have come since the last round and are old enough."""
     dirty_share: float
-    """Their part of the bytes of all that the round would go over."""
+    """Their share of the bytes that the round would process."""
 
 
 def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: int, min_lag_ms: int) -> CleaningPlan:
@@ -75,7 +73,10 @@ class NewestOffsets:
         self.start_offset = 0
         """The first offset that was noted. Records before it stay unless their key comes later."""
         self.end_offset = 0
-        """Behind the last offset that was noted. Records from there on may be newer than what is known, and stay."""
+        """The offset after the last offset that was noted.
+
+        Records from there on may be newer than what is known, and stay.
+        """
         self.unread = 0
         """Batches whose records couldn't be read."""
         self.why_unread = ""
@@ -88,7 +89,7 @@ class NewestOffsets:
         return not self._by_key or len(self._by_key) + header.record_count <= self.max_keys
 
     def note(self, header: BatchHeader, keys: Iterable[tuple[int, bytes | None]]) -> None:
-        """Take in the next batch: the offsets and keys of its records. `keys` may raise KafkaError."""
+        """Record the offsets and keys of the next batch. `keys` may raise KafkaError."""
         if not self.end_offset:
             self.start_offset = header.base_offset
         if not header.is_control:
@@ -104,20 +105,20 @@ class NewestOffsets:
         except KafkaError as error:
             self.unread += 1
             self.why_unread = f"offset {header.base_offset}: {error}"
-            # longer than what any key is known by: so the batch has a newest offset, and isn't taken for superseded
+            # longer than any real key's entry, so the batch keeps a newest offset and doesn't count as superseded
             return {header.base_offset.to_bytes(HASH_BYTES + 1): header.last_offset}
         return found
 
     def settle(self) -> None:
-        """All is noted."""
+        """Finish the first pass."""
         self._offsets = array("q", sorted(self._by_key.values()))
 
     def knows_all_of(self, header: BatchHeader) -> bool:
-        """Whether a batch is of the stretch that was noted."""
+        """Whether a batch lies in the noted range."""
         return self.start_offset <= header.base_offset < self.end_offset
 
     def are_all_superseded(self, header: BatchHeader) -> bool:
-        """Whether no record of a batch of the noted stretch is its key's newest: tells without unpacking it."""
+        """Whether all records of a noted batch are superseded. This doesn't unpack the batch."""
         offsets = self._offsets
         at = bisect_left(offsets, header.base_offset)
         return at == len(offsets) or offsets[at] > header.last_offset
@@ -139,8 +140,10 @@ class CompactionRules:
     delete_retention_ms: int
     """How long a tombstone stays after the round that first met it, for readers that haven't seen it yet."""
     producer_ends: Mapping[int, int]
-    """The last offset of each producer that is still remembered: the batch there stays, empty if it must be, so that
-    the producer's sequence number can be found again."""
+    """The last offset of each producer that is still remembered.
+
+    That batch is kept, even if empty, so that the producer's sequence number can be found again.
+    """
     max_unpacked_bytes: int = MAX_UNPACKED_BYTES
     """What a batch of this log may unpack to."""
 
@@ -166,8 +169,8 @@ def compacted(
 ) -> Iterator[Kept]:
     """The second pass over one segment, whose last batch ends at `last_offset`.
 
-    That batch stays, empty if it must be: a reader that asks for an offset in the segment finds where it ends. Batches
-    of which nothing goes come out as they were.
+    That batch is kept, even if empty, so that readers find the end of the segment. Batches that lose no records come
+    out unchanged.
     """
     for data in batches:
         header = parse_header(data)
@@ -213,7 +216,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
         attributes=header.attributes & (TRANSACTIONAL | CONTROL | LOG_APPEND_TIME | DELETE_HORIZON),
         max_timestamp=header.max_timestamp if header.has_log_append_time else latest,
     )
-    if begins_to_wait:  # when tombstones are over stands in the place of the base timestamp (KIP-534)
+    if begins_to_wait:  # the delete horizon replaces the base timestamp (KIP-534)
         horizon = rules.now_ms + rules.delete_retention_ms
         kept = rebased(bytes(kept), after, horizon, pause)
         after = after._replace(attributes=after.attributes | DELETE_HORIZON, base_timestamp=horizon)

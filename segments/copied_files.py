@@ -1,7 +1,7 @@
 """Whole files of a sealed segment, read on one node and written on another, part by part.
 
-What has come stands under the names of unfinished files until all of it is there and synced. So a copy that was cut off
-leaves nothing that counts. All calls are made on a thread, and may raise OSError.
+Files keep temporary names until they are complete and synced, so an interrupted copy has no effect. All calls are made
+on a thread, and may raise OSError.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ COPIED = (*OF_A_LOG, PRODUCERS)
 
 
 class PartOutOfOrder(OSError):
-    """A part doesn't follow on what is there: the copy must begin anew."""
+    """A part doesn't continue the existing data, so the copy must restart."""
 
 
 def read_part(files: Files, path: str, position: int, end: int | None) -> bytes:
-    """The next part of a file, up to ``end`` if that is given; nothing behind its end, or where there is no file."""
+    """The next part of a file, up to ``end`` if given. Empty past the end, or if the file doesn't exist."""
     size = PART_BYTES if end is None else min(PART_BYTES, end - position)
     try:
         fd = files.open(path)
@@ -34,7 +34,7 @@ def read_part(files: Files, path: str, position: int, end: int | None) -> bytes:
 
 
 def write_part(files: Files, path: str, position: int, data: bytes) -> None:
-    """Put a part on disk, behind the one before it. The first one begins the file anew."""
+    """Append a part to the file. The first part starts the file afresh."""
     fd = files.open(path + UNFINISHED, create=True)
     try:
         if position == 0:
@@ -59,7 +59,7 @@ def begin_copy(files: Files, folder: PartitionFolder, segment_id: int, generatio
 
 
 def finish_copy(files: Files, folder: PartitionFolder, segment_id: int, generation: int) -> None:
-    """All parts have come: give the files their names, the log last."""
+    """Rename the complete files to their final names, the log last."""
     for suffix in reversed(COPIED):
         path = copied_path(folder, segment_id, generation, suffix)
         if suffix == LOG or files.exists(path + UNFINISHED):

@@ -33,7 +33,7 @@ class SealedSegment:
     max_timestamp_offset: int
     members: tuple[int, ...]
     generation: int = 0
-    """0 for the log as it was sealed, greater with each compaction: every one has a file of its own."""
+    """0 for the log as it was sealed. Each compaction increases it, and writes a new file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class OpenSegment:
 def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
     """Whether another node led the partition until the open segment began, or may have.
 
-    The segment before it may not be in the chain: it had no records, or is past its time.
+    The segment before it may not be in the chain: it had no records, or has expired.
     """
     if sealed and sealed[-1].id == opened.id - 1:
         return sealed[-1].leader != opened.leader
@@ -59,6 +59,6 @@ def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
 
 
 def place_of(sealed: Sequence[SealedSegment], segment_id: int) -> int | None:
-    """Where in a chain a segment is; None where it isn't."""
+    """A segment's index in a chain, or None."""
     place = bisect_left(sealed, segment_id, key=attrgetter("id"))
     return place if place < len(sealed) and sealed[place].id == segment_id else None

@@ -1,6 +1,6 @@
 """Every call that a node makes to its disk. A Node is given one, so that a test can hold back, fail or lose each call.
 
-Paths are absolute texts, sizes and positions are bytes. All calls may raise OSError.
+Paths are absolute strings, sizes and positions are bytes. All calls may raise OSError.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ OPEN_FLAGS = os.O_RDWR | os.O_CLOEXEC
 FILE_MODE = 0o644
 FOLDER_MODE = 0o755
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
-"""Linux has it."""
+"""Linux only."""
 NOT_SUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 
 Buffer = bytes | bytearray | memoryview
@@ -25,7 +25,7 @@ class Files(Protocol):
     """The disk as the broker sees it. Calls are made from the event loop's thread and from background threads."""
 
     def open(self, path: str, /, *, create: bool = False) -> int:
-        """A descriptor for reading and writing. FileNotFoundError where there is no file and `create` is False."""
+        """A descriptor for reading and writing. FileNotFoundError if there is no file and `create` is False."""
         ...
 
     def close(self, fd: int, /) -> None: ...
@@ -47,21 +47,21 @@ class Files(Protocol):
     def size(self, fd: int, /) -> int: ...
 
     def size_of(self, path: str, /) -> int | None:
-        """The file's size by its path; None where there is no file."""
+        """The file's size by its path; None if there is no file."""
         ...
 
     def modified_ms(self, path: str, /) -> int:
-        """When the file was last written, in ms since 1970. FileNotFoundError where there is none."""
+        """When the file was last written, in ms since 1970. FileNotFoundError if there is none."""
         ...
 
     def replace(self, source: str, target: str, /) -> None:
-        """Rename, atomically taking the place of what was there."""
+        """Rename a file, atomically replacing the target."""
         ...
 
     def unlink(self, path: str, /) -> None: ...
 
     def mkdir(self, path: str, /) -> None:
-        """Make a folder in one that exists; nothing happens where it is there already."""
+        """Create a folder in an existing parent. Does nothing if it already exists."""
         ...
 
     def listdir(self, path: str, /) -> list[str]: ...
@@ -81,15 +81,15 @@ class Files(Protocol):
         ...
 
     def remove_tree(self, path: str, /) -> None:
-        """Remove a folder with all in it; nothing happens where there is none."""
+        """Remove a folder and its contents. Does nothing if it doesn't exist."""
         ...
 
     def folder_id(self, path: str, /) -> int:
-        """Tells a folder from a copy of it."""
+        """An id that distinguishes a folder from a copy of it."""
         ...
 
     def boot_id(self) -> str:
-        """Changes whenever the machine starts: until then each write is there, synced or not. "" where nobody knows."""
+        """An id that changes at each boot, or "" if unknown. While it is unchanged, even unsynced writes survive."""
         ...
 
 
@@ -107,7 +107,7 @@ if sys.platform == "darwin":
         except OSError as error:
             if error.errno not in NOT_SUPPORTED:
                 raise
-            os.fsync(fd)  # file systems without it, as those of network mounts
+            os.fsync(fd)  # file systems without it, such as network mounts
 
 elif hasattr(os, "fdatasync"):
     _sync_data = os.fdatasync

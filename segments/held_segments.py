@@ -21,7 +21,7 @@ from walrusmq.segments.lookups import search_sealed
 from walrusmq.segments.reading import OffsetInGap, cut_sealed
 
 MAX_OPEN = 256
-"""Segments whose files stay at hand."""
+"""How many segments keep their files open."""
 
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and generation."""
@@ -42,14 +42,14 @@ class HeldSegment:
 
 
 class Stretch(NamedTuple):
-    """Whole batches of a segment, and the first offset behind them, -1 where they are damaged."""
+    """Whole batches of a segment, and the offset after them. That offset is -1 if they are damaged."""
 
     records: bytes
     next_offset: int
 
 
 class HeldSegments:
-    """Used on the event loop. Files are read on the thread for searches."""
+    """Used on the event loop. Files are read on the search thread."""
 
     def __init__(self, files: Files, searches: Background) -> None:
         self._files = files
@@ -57,7 +57,7 @@ class HeldSegments:
         self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
 
     async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> Stretch:
-        """Whole batches from the one that holds `offset`; none where the segment has nothing there or behind.
+        """Whole batches, starting with the one that holds `offset`. Empty if there are none at or after it.
 
         Raises KafkaStorageError, IndexBeingRebuilt, OSError.
         """
@@ -85,7 +85,7 @@ class HeldSegments:
             log.close()
 
     def close(self) -> None:
-        """Let go of all files."""
+        """Close all files."""
         for log in self._logs.values():
             log.close()
         self._logs.clear()

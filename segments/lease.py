@@ -1,4 +1,4 @@
-"""A node's right to append, which ends by itself: one timestamp for all segments that the node leads."""
+"""A node's right to append. It is a single expiry time for all segments that the node leads."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ ENDLESS = inf
 
 
 class Lease:
-    """Every append looks at it, whatever calls for the append.
+    """Every append checks the lease, whatever its source.
 
-    So a process that was frozen for longer than its lease writes nothing on the strength of the old one. Its clock must
-    go on while the machine is suspended.
+    So a process that was frozen for longer than its lease writes nothing when it wakes up. Its clock must keep running
+    while the machine is suspended.
     """
 
     __slots__ = ("now_s", "valid_until_s")
@@ -21,7 +21,7 @@ class Lease:
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self.now_s = now_s
         self.valid_until_s = ENDLESS
-        """Endless for a node that is alone: nobody else could lead its segments."""
+        """Infinite on a single node, because nobody else could lead its segments."""
 
     @property
     def is_valid(self) -> bool:

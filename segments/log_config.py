@@ -9,7 +9,7 @@ from typing import NamedTuple
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
 
 FOREVER = 2**63 - 1
-"""Kafka's way to say: no limit."""
+"""Kafka's value for "no limit"."""
 
 
 class Durability(Enum):
@@ -45,7 +45,7 @@ class Compaction(NamedTuple):
 
 @dataclass(slots=True, frozen=True)
 class LogConfig:
-    """All that a topic's partitions go by. It is made when the topic is first used, and when its configs change.
+    """The settings of a topic's partitions. Built when the topic is first used, and when its configs change.
 
     Each attribute is the setting of the same name, as Kafka means it; the first is ours.
     """
@@ -63,17 +63,17 @@ class LogConfig:
     flush_ms: int = FOREVER
     """Age of the oldest unsynced entry at which a sync is due."""
     file_delete_delay_ms: int = 60_000
-    """How long files stay that were compacted or dropped, so that whoever copies the data folder still finds them."""
+    """How long compacted or dropped files are kept, so that a running backup still finds them."""
     codec: Codec | None = None
-    """What batches are compressed with, whatever the producer did (`compression.type`); None: as the producer did."""
+    """The codec for stored batches (`compression.type`). None keeps the producer's."""
     retention_ms: int = 604_800_000
     """The age at which sealed segments are removed; negative: never, as where `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
     """The size of a partition above which its oldest sealed segments are removed; negative: no limit."""
     compaction: Compaction | None = None
-    """None where `cleanup.policy` lacks compact."""
+    """None if `cleanup.policy` lacks compact."""
     is_only_compacted: bool = False
-    """Whether records only go when later ones with the same key replace them."""
+    """Whether records are removed only when later ones with the same key replace them."""
     rotates: bool = True
     """Whether the next segment opens on the next node (`walrus.rotation`)."""
     is_reserved: bool = False
@@ -86,7 +86,7 @@ class LogConfig:
 
     @property
     def travels(self) -> bool:
-        """Whether full segments go round the nodes. Compaction and coordinators need all of theirs on one."""
+        """Whether segments rotate across nodes. Compaction and coordinators need all of theirs on one node."""
         return self.rotates and self.compaction is None and not self.is_reserved
 
     @property
@@ -96,7 +96,7 @@ class LogConfig:
 
     @property
     def max_unpacked_bytes(self) -> int:
-        """What a batch may unpack to, where it is unpacked: as much as might come uncompressed, at the least."""
+        """The limit on a batch's unpacked size. It is at least the size of the largest uncompressed batch."""
         return max(MAX_UNPACKED_BYTES, self.max_message_bytes)
 
     @property

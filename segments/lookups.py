@@ -1,10 +1,10 @@
 """Finding records by their timestamp, as ListOffsets asks for them.
 
-The chain's facts say which segment, an index where to begin in it, headers which batch; only that one is unpacked: on
-a thread, since a batch may hold a million records.
+The chain's facts give the segment, an index gives the starting point, and headers give the batch. Only that batch is
+unpacked, on a thread, since it may hold a million records.
 
-Headers may claim a later time than any of their records has. So what one lookup costs has a bound; past it the answer
-is the first batch that claimed the time. All records of that time or later stand there or behind it.
+Headers may claim a later time than any of their records has. So a lookup's cost is limited. Beyond the limit, the
+answer is the first batch that claimed the time. All matching records are in or after that batch.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.small_files import read_exactly
 
 MAX_LOOKUP_BYTES = 32 << 20
-"""What all batches that one lookup goes over in a log may unpack to."""
+"""The limit on unpacked bytes for one lookup in one log."""
 HEADER_COST_BYTES = 256
-"""What a batch counts at the least: reading its header takes as long as unpacking so much."""
+"""The minimum cost of a batch: reading its header takes as long as unpacking this many bytes."""
 RECORD_COST_BYTES = 64
-"""What a record counts at the least, likewise."""
+"""The minimum cost of a record."""
 
 SearchElsewhere = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
 """As `search_sealed`, for a segment that other nodes hold (see `shared.Elsewhere`)."""
 
 
 def batch_with_max_timestamp(files: Files, fd: int, indexes: SegmentIndexes, size_bytes: int) -> int:
-    """The offset of the first batch whose header has the log's largest timestamp; -1 where no batch has one.
+    """The offset of the first batch whose header has the log's largest timestamp; -1 if no batch has one.
 
     Nothing is unpacked. Raises KafkaStorageError, DamagedLog, OSError.
     """
@@ -52,7 +52,7 @@ def batch_with_max_timestamp(files: Files, fd: int, indexes: SegmentIndexes, siz
 
 
 def _start(files: Files, fd: int, indexes: SegmentIndexes, size_bytes: int, timestamp: int, start_offset: int) -> int:
-    """The position of a batch before which no record is looked for."""
+    """The position of the batch at which the search starts."""
     offset = max(start_offset, indexes.times.start_for(timestamp))
     base_offset, position = indexes.offsets.floor(offset)
     return position if base_offset == offset else find_batch(files, fd, position, size_bytes, offset)[0]
@@ -114,7 +114,7 @@ async def first_in_chain(
 
 
 def _next_place(chain: Chain, timestamp: int, offset: int) -> int | None:
-    """Where in the chain, as it is now, the next segment is that ends behind `offset` and has so late a record."""
+    """The current index of the next segment that ends after `offset` and has a late enough record."""
     for place in range(max(chain.at_timestamp(timestamp), chain.at_offset(offset), 0), len(chain)):
         facts = chain.sealed[place]
         if facts.max_timestamp >= timestamp and facts.end_offset > offset:

@@ -63,13 +63,13 @@ class Appended(NamedTuple):
     base_offset: int
     end_offset: int
     log_append_time_ms: int
-    """-1 where the producer's timestamps stand; for a duplicate the original's largest timestamp, as in Kafka."""
+    """-1 if the producer's timestamps are kept; for a duplicate the original's largest timestamp, as in Kafka."""
     acknowledged: bool
-    """Whether it is as safe as the topic asks for already; else see `Partition.when_acknowledged`."""
+    """Whether it is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
 
 PLACED = Appended(-1, -1, -1, False)
-"""What an append returns whose batch is left to a thread to write (see `SlowWrites`): nothing has changed yet."""
+"""Returned by an append that leaves the write to a thread (see `SlowWrites`). Nothing has changed yet."""
 
 
 class Partition(PartitionLog):
@@ -113,8 +113,10 @@ class Partition(PartitionLog):
         self.is_open = True
         """Whether the open segment takes appends."""
         self.takes_directly = False
-        """Whether a producer's batch may go to `append_fields` at once. `AppendQueue` sets it when an append has found
-        nothing in its way. Whatever may stand in the way of the next one clears it."""
+        """Whether a producer's batch may go to `append_fields` at once.
+
+        `AppendQueue` sets it when an append wasn't blocked. Anything that could block the next one clears it.
+        """
         self.is_gone = False
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.on_full: Callable[[Partition, str], object] | None = None
@@ -154,17 +156,16 @@ class Partition(PartitionLog):
     def append(self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER) -> Appended:
         """Write one batch, as a producer sent it, at the end; its base offset and epoch are patched in place.
 
-        `sender` names the client's connection (see `sender_id`): what is remembered of producers is shared out by it.
-        Raises SegmentStopped while the segment is being sealed, KafkaStorageError when the disk refuses, and what
-        `check_batch` and the topic's limits have against the batch. Whatever is raised, nothing was written.
+        `sender` names the client's connection (see `sender_id`), to share producer state fairly. Raises SegmentStopped
+        while the segment is being sealed, KafkaStorageError when the disk refuses, and the errors of `check_batch` and
+        the topic's limits. Whatever is raised, nothing was written.
         """
         if not self.is_open:
             raise self._stopped()
         return _new_tuple(Appended, self.append_fields(batch, now_ms, sender))
 
     def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
-        """As `append`, for the hot path: without names for what is returned, and the caller has looked at
-        `takes_directly`."""
+        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`."""
         if self._lease.valid_until_s != ENDLESS and not self._lease.is_valid:
             raise self._without_lease(batch, now_ms)
         size = len(batch)
@@ -222,7 +223,7 @@ class Partition(PartitionLog):
         return base_offset, end_offset, append_time_ms, is_acknowledged
 
     def refuse(self, batch: memoryview, error: KafkaError, now_ms: int) -> None:
-        """The batch is refused for now: what its producer sent behind it will get the same error."""
+        """Refuse a batch temporarily. Its producer's later batches get the same error."""
         if len(batch) >= HEADER_BYTES:
             header = parse_header(batch)
             if header.producer_id >= 0:
@@ -248,7 +249,7 @@ class Partition(PartitionLog):
         return self.thresholds.due(self.log, now_ms)
 
     def stop(self) -> None:
-        """The open segment never takes an append again."""
+        """Permanently stop appends to the open segment."""
         self.is_open = self.takes_directly = False
 
     def sync_soon(self) -> None:
@@ -278,7 +279,7 @@ class Partition(PartitionLog):
         self.is_open = True
 
     def leave(self, why: type[KafkaError] = UnknownTopicOrPartition) -> None:
-        """The partition was removed, another node leads it, or its store stops: whoever waits or watches is told."""
+        """Notify waiters and watchers that the partition was removed, has a new leader, or is shutting down."""
         self._why_gone = why
         self.is_open = self.takes_directly = False
         self.is_gone = True
@@ -294,14 +295,14 @@ class Partition(PartitionLog):
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
     def gone(self) -> KafkaError:
-        """The error for whoever still asks this node."""
+        """The error for clients that still use this node."""
         return self._why_gone(f"{self} isn't led by this node any more")
 
     def _uncertain(self) -> KafkaError:
         return NotEnoughReplicasAfterAppend(f"a sync of {self} failed: what was appended may be lost")
 
     def _without_lease(self, batch: memoryview, now_ms: int) -> KafkaError:
-        """Another node may lead the segment by now, for all that this one knows."""
+        """The error for an expired lease: another node may lead the segment by now."""
         error = NotLeaderOrFollower(f"this node can't append to {self} until a controller answers it")
         self.refuse(batch, error, now_ms)
         return error
@@ -362,7 +363,7 @@ class Partition(PartitionLog):
         self.when_acknowledged(point.end_offset, synced)
 
     def _sync_later(self, end_offset: int) -> bool:
-        """A batch was written whose sync isn't waited for but where `flush.messages` says so; is it acknowledged?"""
+        """Schedule a sync, and return whether the batch is acknowledged. It waits only if `flush.messages` says so."""
         config = self._config
         log = self.log
         if end_offset - self._flush_offset >= config.flush_messages:
@@ -394,7 +395,7 @@ class Partition(PartitionLog):
             self.notify()
 
     def _sync_failed(self, error: OSError) -> None:
-        """The kernel may have dropped the pages: nothing behind the last synced end will ever be certain."""
+        """Handle a failed sync. The kernel may have dropped pages, so nothing after the last synced end is reliable."""
         log = self.log
         if log.is_rewound:
             return
@@ -407,7 +408,7 @@ class Partition(PartitionLog):
         )
         self.producers.refuse_lost(log.synced_offset, self._uncertain(), self.shared.clock.now_ms())
         log.rewind()
-        self.unreadable = None  # its offsets may come again, with other records
+        self.unreadable = None  # its offsets may be reused for other records
         self.stop()
         if self.high_watermark > log.end_offset:
             self.high_watermark = log.end_offset

@@ -36,7 +36,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 
 class PartitionLog:
-    """What can be read, looked up and removed. `Partition` adds what appends need."""
+    """Reads, lookups and removals. `Partition` adds appends."""
 
     __slots__ = (
         "_config",
@@ -82,11 +82,11 @@ class PartitionLog:
         self.high_watermark = log.end_offset
         """Consumers see nothing at or above it."""
         self.high_position = log.position
-        """Where the high watermark stands in the open log, if it is there."""
+        """The high watermark's position in the open log, if it is in that log."""
         self.unloaded: TrustedPoint | None = None
-        """What a clean stop left of the open segment, until its first use loads what belongs to it."""
+        """The open segment's state from a clean shutdown, until its first use loads the rest."""
         self.unreadable: UnreadableStretches | None = None
-        """What consumers are led past."""
+        """The offsets that consumers skip."""
         self.read_ends = ReadEnds()
         self._watchers: dict[Callable[[Any], None], None] = {}
 
@@ -101,10 +101,9 @@ class PartitionLog:
     def read(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
         """Whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`; its file pinned.
 
-        None where there is nothing yet; without `minimum_one` also where the first batch is larger than `max_bytes`,
-        and while many files are pinned.
-        Whoever gets a region unpins its handle in the end. Raises OffsetOutOfRange, KafkaStorageError, and
-        NotLeaderOrFollower for an offset behind the end while another node may have appended it.
+        Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
+        `max_bytes`, or while many files are pinned. The caller must unpin the region's handle. Raises OffsetOutOfRange,
+        KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may have appended it.
         """
         if self.unreadable is not None:
             offset = self.unreadable.past(offset)
@@ -112,7 +111,7 @@ class PartitionLog:
             if self.log_start_offset <= offset <= self.log.end_offset:
                 return None
             if offset > self.log.end_offset and not self.shared.lease.is_valid:
-                # a consumer would begin anew after OffsetOutOfRange
+                # OffsetOutOfRange would make a consumer reset its position
                 raise NotLeaderOrFollower(f"{self} ends before offset {offset} here: another node may lead it by now")
             held = f"{self.log_start_offset} to {self.log.end_offset}"
             raise OffsetOutOfRange(f"{self} has no offset {offset}: it has {held}")
@@ -157,14 +156,14 @@ class PartitionLog:
         self._watchers.pop(callback, None)
 
     def notify(self) -> None:
-        """Have everyone who watches look again."""
+        """Notify all watchers."""
         for callback in tuple(self._watchers):
             callback(self)
 
     async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int] | None:
         """(timestamp, offset) of the first record that consumers see with that time (ms) or a later one.
 
-        Raises KafkaStorageError where a log can't be read now.
+        Raises KafkaStorageError if a log can't be read now.
         """
         self.load()
         files, searches, start_offset = self.shared.files, self.shared.searches, self.log_start_offset
@@ -181,7 +180,7 @@ class PartitionLog:
     async def max_timestamp(self) -> tuple[int, int] | None:
         """(timestamp, offset) of the first record with the largest timestamp of all (KIP-734); None: there is none.
 
-        Raises KafkaStorageError where a log can't be read now.
+        Raises KafkaStorageError if a log can't be read now.
         """
         self.load()
         sealed = [facts.max_timestamp for facts in self.chain.sealed if facts.end_offset > self.log_start_offset]
@@ -191,7 +190,7 @@ class PartitionLog:
         return None if latest == NO_TIMESTAMP else await self.offset_for_timestamp(latest)
 
     def check_leader_epoch(self, current_leader_epoch: int) -> None:
-        """Hold the epoch that a client believes in to the partition's (KIP-320); -1: it doesn't say.
+        """Check a client's leader epoch against the partition's (KIP-320). -1 skips the check.
 
         Raises FencedLeaderEpoch for an older one, UnknownLeaderEpoch for a newer one.
         """
@@ -214,7 +213,7 @@ class PartitionLog:
         return existed, max(following.first_offset, self.log_start_offset)
 
     def expired_before(self, now_ms: int) -> int | None:
-        """Where retention lets the log begin from now on; None where everything is to stay. See `retention.expired`.
+        """The new log start offset under retention, or None if nothing has expired. See `chain.expired`.
 
         Raises OSError.
         """
@@ -236,7 +235,7 @@ class PartitionLog:
     def move_log_start(self, offset: int) -> list[SealedSegment]:
         """Let the log begin at `offset`: sealed segments that end there or before are removed; returns their facts.
 
-        Nothing happens for an offset below the present start. Their files go in the background.
+        Nothing happens for an offset below the current start. The files are removed in the background.
         """
         if offset < self.log_start_offset:
             return []
@@ -248,7 +247,7 @@ class PartitionLog:
         return dropped
 
     def compacted(self, segment_id: int, facts: SealedSegment | None) -> None:
-        """A new generation of a sealed segment was recorded, or None: nothing is left of it. Reads go by that now."""
+        """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
         place = place_of(self.chain.sealed, segment_id)
         if place is None:
             return
@@ -263,7 +262,7 @@ class PartitionLog:
         self.shared.removals.add(what, work, self._config.file_delete_delay_ms)
 
     def moved(self, facts: SealedSegment) -> None:
-        """Other nodes hold a sealed segment from now on. Reads go by that; the files are the store's to remove."""
+        """Switch reads to a sealed segment's new holders. The store removes the local files."""
         place = place_of(self.chain.sealed, facts.id)
         if place is not None:
             self.chain.replace(place, facts)
@@ -285,7 +284,7 @@ class PartitionLog:
             logger.warning("%s: rebuilt from the log: %s", log.file.path, ", ".join(recovery.recovery.rebuilt))
 
     def _written_ms(self, facts: SealedSegment) -> int:
-        """When a sealed segment's file was written; one that has nothing in it is as old as can be."""
+        """When a sealed segment's file was written. An empty one counts as infinitely old."""
         if not facts.size_bytes:
             return 0
         return self.shared.files.modified_ms(self.log.folder.file(facts.id, LOG, facts.generation))

@@ -1,8 +1,8 @@
-"""What is done with a producer's batch before it is appended, where its topic asks for more than a look at its header.
+"""Prepares a producer's batch for appending, if its topic needs more than a header check.
 
-Records are recompressed with the topic's codec, and looked through for a key where a compacted log needs one. All of it
-takes time in proportion to the batch, so it is done on a thread (see `append_queue`). The checks, their order and
-their codes are Kafka's (4.4), and so is that a header gets the largest timestamp of its records, whatever it claimed.
+Records are recompressed with the topic's codec, and checked for keys if the log is compacted. All of it takes time in
+proportion to the batch, so it is done on a thread (see `append_queue`). The checks, their order and their codes are
+Kafka's (4.4). As in Kafka, the header gets the largest timestamp of its records, whatever it claimed.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from walrusmq.segments.facts import NO_TIMESTAMP
 from walrusmq.segments.log_config import LogConfig, TimestampType
 
 MAX_TOLD_FAULTS = 100
-"""Refused records that an answer names; it says how many there are."""
+"""How many refused records a response lists. It also gives the total."""
 NO_KEY = "no key, which a compacted topic needs"
 
 
 class RecordsRefused(KafkaError):
-    """Some of a batch's records, and so all of them, are refused."""
+    """Some records are invalid, so the whole batch is refused."""
 
     def __init__(self, text: str, faults: dict[int, str]) -> None:
         super().__init__(text)
@@ -34,20 +34,20 @@ class RecordsWithoutKey(RecordsRefused, InvalidRecord):
 
 
 class RecordsOutOfTime(RecordsRefused, InvalidTimestamp):
-    """The timestamps of some are too far from the broker's clock; others may lack a key besides."""
+    """Some records' timestamps are too far from the broker's clock. Others may also lack a key."""
 
 
 def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
-    """Whether a batch can't be appended as it came. Too few bytes for a batch can: they are refused there."""
+    """Whether a batch needs preparing. One that is too short doesn't, because the append refuses it."""
     if config.is_reserved:
-        return False  # the node appends its own batches as they are to be
+        return False  # the node's own batches need no preparation
     if config.needs_keys:
         return True
     return config.codec is not None and codec_in(batch) not in (None, config.codec)
 
 
 def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
-    """The batch as it is to be appended: `batch` itself, which must be writable, or another one.
+    """The batch to append: `batch` itself, which must be writable, or another one.
 
     Raises MessageTooLarge, what `check_batch` raises, CodecMissing, InvalidRecord, RecordsWithoutKey, RecordsOutOfTime.
     """
@@ -67,7 +67,7 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
 def _look_through(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
     """The records of a batch that was checked, unpacked, and their largest timestamp. Raises as `prepared`.
 
-    InvalidRecord also for bytes that can't be unpacked: a client would send again for CorruptMessage, and in vain.
+    Bytes that can't be unpacked also raise InvalidRecord, because clients would pointlessly retry CorruptMessage.
     """
     try:
         header, records = unpack(batch, config.max_unpacked_bytes)
@@ -100,7 +100,7 @@ def _look_through(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[by
 
 
 def _times(config: LogConfig, now_ms: int) -> tuple[int, int]:
-    """The least and the largest timestamp (ms) that producers may give."""
+    """The smallest and largest timestamps (ms) that producers may send."""
     if config.timestamp_type is TimestampType.LOG_APPEND_TIME:
         return -(2**63), 2**63 - 1
     return now_ms - config.timestamp_before_max_ms, now_ms + config.timestamp_after_max_ms

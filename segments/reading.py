@@ -1,4 +1,4 @@
-"""Cutting a read out of a log: whole batches, from the one that holds the wanted offset, as a stretch of the file."""
+"""Finds the file region for a read: whole batches, starting with the one that holds the requested offset."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from walrusmq.segments.log.sealed_log import IndexBeingRebuilt, SealedLog
 MAX_STRETCHES = 1000
 """Unreadable stretches that are remembered for a partition; the others are found again when a consumer stops there."""
 MAX_READ_ENDS = 32
-"""Readers whose place is remembered for one log: those that follow its end don't walk at all."""
+"""How many readers' positions are cached per log, so that readers at the end needn't scan at all."""
 
 
 NOTHING_HERE = b""
-"""What `ReadElsewhere` gives for a segment that has nothing at the offset or behind it."""
+"""Returned by `ReadElsewhere` if the segment has nothing at or after the offset."""
 
 ReadElsewhere = Callable[[SealedSegment, int, int, bool], bytes | None]
 """Reads whole batches, from the one with an offset on, of a segment that other nodes hold (see `shared.Elsewhere`)."""
 
 
 class UnreadableStretches:
-    """Offsets of a partition that no client can read (see `unreadable`): consumers are led past them."""
+    """Offsets of a partition that no client can read (see `unreadable`): consumers skip them."""
 
     __slots__ = ("_ends", "_starts")
 
@@ -45,7 +45,7 @@ class UnreadableStretches:
             del self._starts[0], self._ends[0]
 
     def past(self, offset: int) -> int:
-        """The offset itself, or the first behind the stretch that it is in."""
+        """The offset itself if it is readable, or else the first one after its unreadable range."""
         place = bisect_right(self._starts, offset) - 1
         while 0 <= place < len(self._starts) and self._starts[place] <= offset < self._ends[place]:
             offset = self._ends[place]
@@ -54,7 +54,7 @@ class UnreadableStretches:
 
 
 class OffsetInGap(Exception):
-    """All batches end before the offset: what was there is lost, and reads go on with what comes next."""
+    """All batches end before the offset. Its records are lost, and reads continue after the gap."""
 
 
 class ReadEnds:
@@ -89,9 +89,9 @@ def cut_region(
     """Batches from the one with `offset` on, up to `max_bytes` and the position `limit`, with the file pinned.
 
     `start` is that batch's position where it is known already. The region ends at `limit`, else at a batch that the
-    index knows, else at the last that still fits. When the first batch doesn't fit: it alone with `minimum_one`, else
-    None; which is also the answer, without `minimum_one`, while many files are pinned. Raises OffsetInGap,
-    KafkaStorageError where the log is damaged, OSError where it can't be read.
+    index knows, else at the last that still fits. If the first batch doesn't fit, the result is that batch with
+    `minimum_one`, and None without. Without `minimum_one`, it is also None while many files are pinned. Raises
+    OffsetInGap, KafkaStorageError if the log is damaged, OSError if it can't be read.
     """
     if not (minimum_one or file.may_be_pinned):
         return None
@@ -141,8 +141,8 @@ def read_sealed(
 ) -> FileRegion | bytes | None:
     """Cut a read out of the sealed segment that has `offset`, or of the next one where that has nothing there.
 
-    None while another node is asked for it, and while an index that was lost is being made again. Raises OffsetInGap
-    where nothing is left before the open segment, KafkaStorageError, OSError.
+    None while another node is asked for it, and while an index that was lost is being rebuilt. Raises OffsetInGap if
+    nothing is left before the open segment, KafkaStorageError, OSError.
     """
     for place in range(max(chain.at_offset(offset), 0), len(chain)):
         facts = chain.sealed[place]

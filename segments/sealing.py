@@ -1,7 +1,7 @@
-"""Sealing an open segment: its exact facts are found, and what belongs to it is written on the thread for files.
+"""Seals an open segment: determines its exact facts, and writes its companion files on the file thread.
 
-None of these files is needed: what couldn't be written is made again from the logs. So a full disk doesn't stop a
-segment from being sealed.
+None of these files is essential, because they can be rebuilt from the logs. So a full disk doesn't stop a segment from
+being sealed.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ async def _seal(partition: Partition) -> SealedSegment:
 
 
 async def _wait_for_sync(partition: Partition) -> None:
-    """Return once the open segment is synced to its end, or has lost what was behind its last sync."""
+    """Return once the open segment is synced to its end, or has lost the data after its last sync."""
     log = partition.log
     if log.is_rewound or log.synced_offset == log.end_offset:
         return
@@ -88,7 +88,7 @@ async def _wait_for_sync(partition: Partition) -> None:
 
 
 async def _run(partition: Partition, work: Callable[[], T]) -> T:
-    """Have `work` done on the thread for files. Raises SegmentGone, before or after it."""
+    """Run `work` on the file thread. Raises SegmentGone, before or after it."""
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
     result = await partition.shared.background.run(work)
@@ -98,9 +98,9 @@ async def _run(partition: Partition, work: Callable[[], T]) -> T:
 
 
 def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[SealedSegment], now_ms: int) -> None:
-    """A sync has failed: indexes and producers know of batches that aren't there any more. Make them again.
+    """Rebuild the indexes and producer state after a failed sync, because they refer to lost batches.
 
-    Where the log can't be read, what is known of producers is dropped: a lost batch must not pass for a duplicate.
+    If the log can't be read, the producer state is dropped, so that a resent lost batch isn't treated as a duplicate.
     """
     fresh = OpenLog(log.facts, log.folder, log.file, files)
     try:
@@ -128,7 +128,7 @@ def _cut(files: Files, path: str, size: int) -> None:
 def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> tuple[SealedSegment, bool]:
     """The facts of a log that has stopped at its end. Its indexes and the next segment's first files are written.
 
-    That may fail: then False is returned beside the facts.
+    If that fails, False is returned along with the facts.
     """
     facts = log.facts
     sealed = SealedSegment(
@@ -156,7 +156,7 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
 
 
 def max_timestamp_offset(files: Files, log: OpenLog) -> int:
-    """Exact but for a log that can't be read: then a place before it."""
+    """The exact offset, or an earlier one if the log can't be read."""
     if not log.position:
         return NO_TIMESTAMP  # nothing was written, so there is no file
     try:

@@ -1,6 +1,6 @@
 """What the partitions of a store share: open files, threads and counters. They never share data.
 
-So a bad file of one partition is no matter for another.
+So one partition's bad file doesn't affect another.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from walrusmq.segments.log.sealed_log import IndexCache, SealedLog
 logger = logging.getLogger("walrusmq.segments")
 
 DEFAULT_OPEN_FILES = 512
-"""Half of the 1,024 that a process may usually open, where nobody says more."""
+"""The default: half of the usual limit of 1,024."""
 ENOUGH_FREE_BYTES = 4 << 20
-"""Room on the disk at which a partition that was refused for lack of it counts as writable again."""
+"""The free space at which a partition counts as writable again after a full disk."""
 
 
 class Clock(Protocol):
@@ -36,7 +36,7 @@ class Clock(Protocol):
 
 
 class SlowWriting(Protocol):
-    """What a partition needs of `SlowWrites`, which stands above it."""
+    """What a partition needs of `SlowWrites`, which is in a higher layer."""
 
     def note(self, partition: Any, seconds: float) -> None: ...
 
@@ -52,7 +52,7 @@ class Elsewhere(Protocol):
         """Whole batches from the one that holds `offset`, or `reading.NOTHING_HERE`.
 
         None: the holder is being asked, and the partition's watchers are told when it has answered. Raises
-        KafkaStorageError where the holder can't be reached.
+        KafkaStorageError if the holder can't be reached.
         """
 
     async def first_since(
@@ -84,7 +84,7 @@ class Shared:
         self.elsewhere: Elsewhere
         """Set by a node that isn't alone."""
         self.looks_for_unreadable = False
-        """Whether a batch is being looked at where a consumer gets no further."""
+        """Whether a stuck consumer's batch is being checked."""
         self.write_problems: dict[object, OSError] = {}
         """Partitions whose last append the disk refused."""
 
@@ -98,14 +98,14 @@ class Shared:
         return SealedLog(facts, file, folder, self.files, self.index_cache, self.background, is_suspect=is_suspect)
 
     def write_refused(self, partition: object, error: OSError) -> None:
-        """Note that the disk refused an append; the log says so once until one succeeds."""
+        """Record a failed append. It is logged once, until an append succeeds."""
         self.counters.failed_writes += 1
         if partition not in self.write_problems:
             logger.error("%s can't be written, so its producers get an error: %s", partition, error)
         self.write_problems[partition] = error
 
     def write_failures(self, folder: str) -> list[str]:
-        """Which partitions can't be written and why, a line each; none while all is well, or well again."""
+        """The partitions that can't be written now and why, one line each."""
         problems = self.write_problems
         full = [partition for partition, error in problems.items() if error.errno == errno.ENOSPC]
         if full and self.files.free_bytes(folder) >= ENOUGH_FREE_BYTES:
@@ -114,7 +114,7 @@ class Shared:
         return [f"{partition} can't be written: {error}" for partition, error in problems.items()]
 
     async def stop(self) -> None:
-        """End the threads once what they were given is done, and close all files. The commit thread has ended."""
+        """Stop the threads once their work is done, and close all files. The commit thread has ended."""
         await self.searches.stop()
         await self.background.stop()
         await self.removals.stop()

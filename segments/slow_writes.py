@@ -29,7 +29,7 @@ logger = logging.getLogger("walrusmq.segments")
 MAX_INLINE_BYTES = 1 << 22
 """The thread always writes larger batches. How long that takes says nothing about the disk."""
 CALM_S = 10.0
-"""So long no write must have been slow before the loop writes by itself again."""
+"""The loop takes over the writes again after this long without a slow one."""
 
 
 class _Write:
@@ -111,9 +111,9 @@ class SlowWrites:
         sender: int,
         done: Callable[[Appended | KafkaError], None],
     ) -> Appended | None:
-        """As `Partition.append`, where the batch needs no write or is refused. Else None, and `done` is told later.
+        """Like `Partition.append` if the batch is refused or needs no write. Otherwise returns None, and calls `done`.
 
-        It gets SegmentStopped, with the batch as it was, where a failed sync has meanwhile cut off the log before it.
+        `done` gets SegmentStopped, with the batch unchanged, if a failed sync has truncated the log meanwhile.
         """
         write = _Write(self._files, batch, now_ms, sender)
         appended = _append(partition, write)
@@ -152,7 +152,7 @@ class SlowWrites:
         outcome: Appended | KafkaError
         try:
             if partition.is_gone or partition.log.is_rewound:
-                outcome = partition.append(write.batch, write.now_ms)  # says why it takes none
+                outcome = partition.append(write.batch, write.now_ms)  # raises the reason for the refusal
             else:  # it may have stopped meanwhile: its seal waits for this batch
                 outcome = _append(partition, write)
         except Exception as error:
@@ -173,7 +173,7 @@ def _append(partition: Partition, write: _Write) -> Appended:
 
 
 def append_error(partition: Partition, error: Exception) -> KafkaError:
-    """What to answer when an append failed. After a defect nobody knows whether the batch was written."""
+    """The error for a failed append. After a bug, it is unknown whether the batch was written."""
     if isinstance(error, KafkaError):
         return error
     logger.error("an append to %s failed unexpectedly", partition, exc_info=error)

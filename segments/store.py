@@ -1,4 +1,4 @@
-"""All partitions of one data folder: opened as the cluster image knows them, recovered, and closed in order."""
+"""All partitions of one data folder: opened as the cluster image knows them, recovered, and closed cleanly."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 TOPICS_FOLDER = "topics"
 USE_FILE = "segments.use"
-"""In which start of the machine the folder was last used, and which folder on its disk it was."""
+"""Records the boot id and folder id of the data folder's last use."""
 
 PartitionKey = tuple[bytes, int]
 """Topic id and partition."""
@@ -68,13 +68,13 @@ class SegmentStore:
         self.appends = AppendQueue(clock.now_ms, self.slow_writes)
         self.held = HeldSegments(files, shared.searches)
         self.node_id: int | None = None
-        """Whose files these are; None: nobody else has any."""
+        """The node that owns these files. None if no other node holds any."""
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._has_lost_power = True
         self._is_copy = False
-        """Whether the folder is a copy, as one that was restored: clients may have seen more than it has."""
+        """Whether the folder is a copy, such as a restored backup: clients may have seen more than it has."""
         self._found: set[str] = set()
         self._received: set[tuple[bytes, int, int]] = set()
         """Segments whose files other nodes have sent since the start: the cluster image may not name this node yet."""
@@ -82,7 +82,7 @@ class SegmentStore:
         self._clean_points: Points = {}
 
     def start(self) -> None:
-        """See what is in the data folder, and take the clean marker away. Raises OSError."""
+        """Scan the data folder, and remove the clean marker. Raises OSError."""
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
         self._clean_points = take_marker(self.files, self.folder)
@@ -98,7 +98,7 @@ class SegmentStore:
         return bool(self._found)
 
     async def stop(self) -> None:
-        """Sync all, leave the exact ends for the next start, and let go of every file and thread."""
+        """Sync everything, record the exact ends for the next start, and release all files and threads."""
         await self.appends.stop()
         shared = self.shared
         shared.removals.hurry()
@@ -114,7 +114,7 @@ class SegmentStore:
         await shared.stop()
 
     def _ends(self) -> tuple[list[tuple[IndexFiles, IndexBlocks]], Points]:
-        """What is left to be written of indexes, and where each open segment ends whose end is certain."""
+        """The index blocks still to write, and the end of each open segment whose end is certain."""
         points: Points = {}
         blocks = []
         for partition in self:
@@ -180,7 +180,7 @@ class SegmentStore:
         return partition
 
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
-        """Whether `unrecorded` is to be asked: not after a clean stop, unless compaction may have replaced logs."""
+        """Whether `unrecorded` must be called. After a clean stop, only if compaction may have replaced logs."""
         point = self._clean_points.get((topic_id, index))
         was_clean = point is not None and point.is_about(segment)
         return folder_name(topic_id, index) in self._found and (is_compacted or not was_clean)
@@ -188,7 +188,7 @@ class SegmentStore:
     async def unrecorded(
         self, topic: str, topic_id: bytes, index: int, sealed: Sequence[SealedSegment], open_segment: OpenSegment
     ) -> SealedSegment | None:
-        """The next segment that the cluster image must learn of before the partition is opened; None: it knows all.
+        """The next segment to record in the metadata before the partition is opened, or None.
 
         It is the open one if others follow it in the folder, or a sealed one that is there in another generation.
         Raises OSError.
@@ -220,7 +220,7 @@ class SegmentStore:
 
         await self.background.run(write)
         self._found.add(folder_name(topic_id, index))
-        # so that opening the partition needs no recovery, which would have the event loop wait for the disk
+        # so that opening the partition needs no recovery, which would make the event loop wait for the disk
         self._clean_points[topic_id, index] = TrustedPoint(
             segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers
         )
@@ -228,7 +228,7 @@ class SegmentStore:
     def release(self, topic_id: bytes, index: int) -> None:
         """Another node leads the partition from now on. The files of its sealed segments stay.
 
-        Those without records go, also what `seal` has made for the next segment.
+        Files without records are removed, including those that `seal` created for the next segment.
         """
         partition = self._partitions.pop((topic_id, index))
         partition.leave(NotLeaderOrFollower)
@@ -264,14 +264,14 @@ class SegmentStore:
         self._found.add(folder_name(held.topic_id, held.index))
 
     async def finish_copied(self, held: HeldSegment) -> None:
-        """All of the segment's files have come: they count once the cluster image says so. Raises OSError."""
+        """Finish a complete copy. It takes effect once the cluster image records it. Raises OSError."""
         self._received.add((held.topic_id, held.index, held.facts.id))
         await self.background.run(
             partial(finish_copy, self.files, self._folder(held), held.facts.id, held.facts.generation)
         )
 
     def drop_others(self, topic: str, topic_id: bytes, index: int, first_id: int, moved: Container[int]) -> None:
-        """Let go of what this node doesn't hold any more: it may have been away when that was decided.
+        """Drop the segments that this node no longer holds. It may have been down when that was decided.
 
         The segments before ``first_id`` are removed. Those in ``moved`` are set aside: if the metadata is an old copy,
         nobody else may have them.
@@ -340,17 +340,17 @@ class SegmentStore:
                 self._set_aside(name)
 
     def names_set_aside(self) -> list[str]:
-        """What the node found and couldn't place, as paths below the data folder. Raises OSError."""
+        """The files that were set aside, as paths below the data folder. Raises OSError."""
         return [f"{TOPICS_FOLDER}/{SET_ASIDE}/{name}" for name in names_set_aside(self.files, self._topics_folder)]
 
     def forget_producers_after(self, expiration_ms: int) -> None:
-        """Remember the sequence numbers of idle producers for so long from now on."""
+        """Set how long the sequence numbers of idle producers are kept."""
         self._producer_id_expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
 
     def write_failures(self) -> list[str]:
-        """Which partitions can't be written and why, a line each; none while all is well, or well again."""
+        """The partitions that can't be written now and why, one line each."""
         return self.shared.write_failures(self.folder)
 
     def _folder(self, held: HeldSegment) -> PartitionFolder:
@@ -383,7 +383,7 @@ class SegmentStore:
         )
 
     def _take_back(self, name: str, topic: str) -> None:
-        """The image knows a partition again whose folder was set aside, and which has no other. Raises OSError."""
+        """Restore a set-aside folder if the image knows its partition again, and no other exists. Raises OSError."""
         self.files.replace(f"{self._topics_folder}/{SET_ASIDE}/{name}", f"{self._topics_folder}/{name}")
         self.files.sync_folder(self._topics_folder)
         self._found.add(name)
@@ -392,10 +392,10 @@ class SegmentStore:
         )
 
     def _is_missing(self, log: OpenLog, point: TrustedPoint) -> bool:
-        """Whether somebody has taken away a log that a clean stop has left.
+        """Whether a log has disappeared since the last clean shutdown.
 
-        Its end stands all the same: no consumer is told that its offset is none, nothing is written over what may come
-        back, and whatever needs the file is refused by its name.
+        Its end offset is kept, so consumers' offsets stay valid, and nothing overwrites data that may be restored.
+        Operations that need the file fail with an error that names it.
         """
         if not (point.is_about(log.facts) and point.position and self.files.size_of(log.file.path) is None):
             return False
@@ -432,7 +432,7 @@ class SegmentStore:
 
 
 def _final_point(partition: Partition) -> TrustedPoint | None:
-    """Where the open segment ends; None where that isn't certain, or where there is nothing yet."""
+    """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
     if partition.unloaded is not None:
         return partition.unloaded
     log = partition.log

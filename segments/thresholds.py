@@ -1,6 +1,7 @@
 """When an open segment is due for a rollover: by entries (max.segment.entries), segment.bytes or its age (segment.ms).
 
-The monitor loop looks at one times each threshold, every append at twice: a segment is never much larger than that.
+The monitor checks each threshold, and every append checks twice the threshold. So a segment never gets much larger than
+that.
 """
 
 from __future__ import annotations
@@ -13,14 +14,15 @@ MAX_ENTRIES = 2**31 - 1
 """Entries that a segment may reach before its rollover is urgent, whatever is set: offset indexes count in 32 bits, and
 one batch may bring as many again."""
 AT_ONCE = 0
-"""A time that any append has passed."""
+"""A time that is always in the past."""
 
 
 class Thresholds:
-    """What one append compares its results with.
+    """The limits that each append checks.
 
-    `offset` and `ms` stand at twice what is set, `position` at twice that or where the next checkpoint is due. `ms` is
-    AT_ONCE while the segment has no batch, and after a write that failed: what is written next has something to note.
+    `offset` and `ms` are twice the configured values. So is `position`, unless the next checkpoint is due first. `ms`
+    is AT_ONCE while the segment has no batch, and after a write that failed, because the next write then has extra work
+    to do.
     """
 
     __slots__ = (
@@ -48,7 +50,7 @@ class Thresholds:
         self.ms = log.started_ms + 2 * self._config.segment_ms
 
     def checkpointed(self, position: int) -> None:
-        """The next checkpoint is due an interval behind `position`."""
+        """The next checkpoint is due an interval after `position`."""
         self._checkpoint_position = position + CHECKPOINT_INTERVAL_BYTES
         self.position = min(self._full_position, self._checkpoint_position)
 
@@ -56,7 +58,7 @@ class Thresholds:
         return log.position >= self._checkpoint_position
 
     def passed_twice(self, log: OpenLog, now_ms: int) -> str | None:
-        """Which threshold the segment has passed twice, if it has."""
+        """The threshold that the segment has exceeded by a factor of two, if any."""
         if log.end_offset >= self.offset:
             return "entries"
         if log.position >= self._full_position:
@@ -64,7 +66,7 @@ class Thresholds:
         return "age" if now_ms >= self.ms else None
 
     def due(self, log: OpenLog, now_ms: int) -> str | None:
-        """Which threshold the segment has reached once; None for none, and for an empty segment."""
+        """The threshold that the segment has reached, if any. An empty segment has reached none."""
         config = self._config
         entries = log.end_offset - self._first_offset
         if not entries:

@@ -1,8 +1,8 @@
 """Batches that no client can read: consumers skip them.
 
-Appends go by a batch's header and checksum, so a producer that packs records wrongly may have them stored. librdkafka's
-consumers stop there, some without an error, and ask for the same offset again and again. Whoever does that has the
-batch looked at. If its records can't be read, all consumers read on behind it, and the log says so.
+Appends check only a batch's header and checksum, so malformed records may get stored. librdkafka consumers stop there,
+sometimes without an error, and fetch the same offset again and again. That triggers a check of the batch. If its
+records are unreadable, all consumers skip it, and the node logs that.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_LOOK_BYTES = 1 << 20
-"""Log that is looked at for one consumer: more than one batch, since there may be many in a row."""
+"""How much log is checked for one consumer. It covers several batches, since many in a row may be bad."""
 MAX_LOOK_S = 0.1
 """How long that may take. One batch is always looked at."""
 
@@ -43,10 +43,9 @@ class Unreadable(NamedTuple):
 
 
 def look_for_unreadable(partition: Partition, offset: int) -> None:
-    """A consumer gets no further than `offset`: find out whether that can be read. Raises KafkaError.
+    """Check whether the records at `offset` are readable, because a consumer is stuck there. Raises KafkaError.
 
-    One such look goes on at a time, so that nobody can fill the thread for searches with them. Whoever is really stuck
-    asks again.
+    Only one check runs at a time, so that clients can't flood the search thread. A stuck consumer fetches again.
     """
     shared = partition.shared
     if shared.looks_for_unreadable:
@@ -110,7 +109,7 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
 
 
 def _why_unreadable(header: BatchHeader, packed: memoryview, offset: int, pause: Pause) -> str | None:
-    """What keeps clients from the next record, at `offset` or behind it; None where nothing seems to."""
+    """Why clients can't read the next record at or after `offset`, or None if it seems readable."""
     try:
         for _, _, _, offset_delta, *_ in walk(decompress(header.codec, packed), header, pause):
             if header.base_offset + offset_delta >= offset:

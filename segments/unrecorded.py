@@ -1,7 +1,7 @@
-"""Segments that a partition's folder has and the metadata doesn't know, or knows otherwise.
+"""Segments in a partition's folder that the metadata lacks, or describes differently.
 
-There are such after an older copy of the metadata was restored, and in a data folder that was copied while a node used
-it: segments have been sealed and compacted since. The files have the records, so it is the metadata that must learn.
+They appear after an older copy of the metadata was restored, and in a data folder that was copied while a node used it:
+segments have been sealed and compacted since. The files have the records, so the metadata is updated.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.sealing import finish, max_timestamp_offset
 
 MAX_UNRECORDED = 10_000
-"""Segments behind the one that is recorded as open: each costs a command. What lies further behind is set aside."""
+"""The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
 
 
 class Unrecorded(NamedTuple):
-    """The next thing that the metadata has to learn of a partition."""
+    """The next correction to a partition's metadata."""
 
     segment: SealedSegment | OpenSegment
-    """As the metadata has it: sealed, in a generation that isn't there; or open, though later segments are there."""
+    """The segment in the metadata: either sealed with a missing generation, or open although later ones exist."""
     generation: int
-    """The generation that is there."""
+    """The generation on disk."""
 
 
 def next_unrecorded(
     files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], open_segment: OpenSegment
 ) -> Unrecorded | None:
-    """Compare a folder with the chain that the metadata has; None: it knows all. Raises OSError."""
+    """Compare a folder with the metadata's chain. Returns None if they match. Raises OSError."""
     generations: dict[int, list[int]] = {}
     for segment_id, generation in folder.logs():
         if _begins_with_batch(files, folder.file(segment_id, LOG, generation)):
@@ -66,7 +66,7 @@ def _begins_with_batch(files: Files, path: str) -> bool:
 
 
 class FoundSegments:
-    """Finds the facts of segments from their files. Its calls take long: they are made on the thread for files."""
+    """Finds the facts of segments from their files. Its calls take long: they are made on the file thread."""
 
     def __init__(self, files: Files, handles: HandlePool, now_ms: int) -> None:
         self._files = files
@@ -74,7 +74,7 @@ class FoundSegments:
         self._now_ms = now_ms
 
     def facts(self, folder: PartitionFolder, sealed: Sequence[SealedSegment], found: Unrecorded) -> SealedSegment:
-        """What the metadata is to record of a segment. `sealed` is the chain before it. Raises OSError."""
+        """The facts to record for a segment. `sealed` is the chain before it. Raises OSError."""
         segment = found.segment
         if isinstance(segment, OpenSegment):
             if found.generation:

@@ -28,7 +28,7 @@ NOTHING = CommittedOffset(NO_OFFSET)
 
 @handles(OffsetFetchRequest)
 async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse:
-    """Return -1 where a group has no offset. An unknown group isn't an error."""
+    """Return -1 if a group has no offset. An unknown group isn't an error."""
     size = AnswerSize()
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.turns.each(request.groups)

@@ -67,7 +67,7 @@ class HandOvers:
     """Used on the event loop. Each partition's batches are sent in order."""
 
     def __init__(self, ask: Ask, max_unanswered: int = MAX_UNANSWERED) -> None:
-        """``max_unanswered`` is 1 where one request may overtake another."""
+        """``max_unanswered`` is 1 if one request may overtake another."""
         self._ask = ask
         self._max_unanswered = max_unanswered
         self._tasks = Tasks(logger)

@@ -88,8 +88,8 @@ Change = AddLearner | PromoteLearners | DemoteVoter | MoveMember | RemoveMember
 class Configuration:
     """The members by id. A change creates a new configuration that differs in one voter at most (thesis §4.1).
 
-    So any two majorities, before and after the change, have a node in common. From a single voter on, several may be
-    added at once: that node is each majority before the change, and has the change synced before anybody hears of it.
+    So any two majorities, before and after the change, have a node in common. A single voter may add several at once:
+    it is the only majority before the change, and syncs the change before anybody else sees it.
     """
 
     members: tuple[Member, ...] = ()

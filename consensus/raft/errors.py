@@ -20,7 +20,7 @@ class TooMuchUncommitted(Exception):
 
 
 class ChangeRefused(Exception):
-    """This change of the members is impossible, at least now."""
+    """This membership change is impossible, at least now."""
 
 
 class RaftViolation(Exception):

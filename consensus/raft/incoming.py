@@ -40,5 +40,5 @@ class IncomingSnapshot:
         return len(self._data) == self._total
 
     def snapshot(self) -> Snapshot:
-        """The whole of it."""
+        """The complete snapshot."""
         return Snapshot(self._last_index, self._last_term, bytes(self._data), self._configuration)

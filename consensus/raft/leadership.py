@@ -26,7 +26,7 @@ class Leadership:
     """The leadership of one node in one term."""
 
     def __init__(self, node: RaftNode, first_index: int, now_s: float) -> None:
-        """``first_index`` is where the term's entries begin; one behind the log's end, the term begins with a no-op."""
+        """``first_index`` is where the term's entries begin. If that is just past the log's end, a no-op is added."""
         self._node = node
         self.first_index = first_index
         self.rounds = Rounds()
@@ -97,7 +97,7 @@ class Leadership:
         return progress.match_index if progress is not None else 0
 
     def heard_s(self, node_id: int) -> float:
-        """When a member was last heard. -inf for a node that isn't a member."""
+        """When a member was last heard from. -inf for a node that isn't a member."""
         progress = self._progress.get(node_id)
         return progress.heard_s if progress is not None else float("-inf")
 
@@ -136,9 +136,9 @@ class Leadership:
         self._confirm_rounds()
 
     def _look_for_lost(self, response: AppendResponse, progress: Progress) -> None:
-        """A later message was answered: entries got lost, or are being synced there still, or their answer got lost.
+        """A later message was answered, so earlier entries are lost, still syncing, or their response was lost.
 
-        A member that has so many entries is asked whether they are these: it answers once they are synced.
+        If the member's log is long enough, ask whether it matches. It responds once the entries are synced.
         """
         prev_index = progress.next_index - 1
         prev_term = self._node.log.term_at(prev_index)
@@ -158,7 +158,7 @@ class Leadership:
         elif progress.stage is Stage.SNAPSHOT and response.last_index == progress.snapshot_index:
             has_come = response.next_offset > progress.snapshot_offset
             progress.snapshot_offset = response.next_offset
-            if has_come:  # else it is asked for again in a while: two answers mustn't make two streams
+            if has_come:  # otherwise it is retried later: two responses mustn't start two streams
                 self._send_piece(response.sender, progress, now_s)
         self._confirm_rounds()
 
@@ -181,8 +181,8 @@ class Leadership:
         """Send the entries that other members lack, as far as allowed now."""
         if self.rounds.is_wanted:
             self._begin_round(now_s)
-        # a change is synced here before anybody gets it: were it lost by a node that was alone until then, that would
-        # go on in the same term, with another entry in its place
+        # Sync a change before sending it. If a formerly single node lost it, that node would write a different entry at
+        # the same index in the same term.
         if self._node.configuration_index <= self._node.log.persisted_index:
             for to, progress in self._progress.items():
                 self._send_entries(to, progress, now_s)
@@ -245,7 +245,7 @@ class Leadership:
         log = self._node.log
         for to, progress in self._progress.items():
             is_behind = progress.sent_commit < min(self._node.commit, progress.match_index)
-            # a beat about an entry that is compacted here can't tell it: what follows, or a snapshot, will
+            # a heartbeat can't refer to a compacted entry: later entries or a snapshot will update the follower
             if is_behind and log.term_at(progress.match_index) is not None:
                 self._send_beat(to, progress)
 

@@ -79,7 +79,7 @@ class LogView:
         self.persisted_index = 0
 
     def common_index(self, index: int, term: int) -> int:
-        """The last index up to ``index`` whose term here is ``term`` at the most: so far two logs may agree.
+        """The last index up to ``index`` whose term is at most ``term``. The two logs may agree up to there.
 
         Of two logs that differ in an entry, the one with the greater term can't be right up to there.
         """

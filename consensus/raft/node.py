@@ -104,12 +104,12 @@ class RaftNode:
         return next(members for at, members in reversed(self._configurations) if at <= index)
 
     def encoded_members_at(self, index: int) -> bytes:
-        """The same as a snapshot holds it; empty for a group of one that nobody else was ever in."""
+        """The same, encoded for a snapshot. Empty if the group has never had a second member."""
         at, members = next(each for each in reversed(self._configurations) if each[0] <= index)
         return self.snapshot.configuration if at == self.snapshot.last_index else encode_configuration(members)
 
     def forget_unsynced(self) -> None:
-        """The disk has refused what isn't synced, and this node is the group's only member: that is void.
+        """Drop the unsynced entries after a disk error. Only valid if this node is the sole member.
 
         Nobody else has any of it, and nothing of it was confirmed.
         """
@@ -169,12 +169,12 @@ class RaftNode:
     def transfer_leadership(self, target: int, now_s: float) -> None:
         """Hand over to another voter. It is brought up to date, then it starts an election.
 
-        Until it leads, or for an election's time, nothing is taken. Raises NotLeader, ChangeRefused.
+        Proposals are refused until it leads, or for an election timeout. Raises NotLeader, ChangeRefused.
         """
         self._leading().transfer(target, now_s)
 
     def compact(self, snapshot: Snapshot, keep_from_index: int) -> None:
-        """A synced snapshot has the state up to an applied entry: entries before ``keep_from_index`` may go."""
+        """Drop entries before ``keep_from_index``, now that a synced snapshot covers an applied entry."""
         assert snapshot.last_index <= self._applied_index, "a snapshot only has applied entries"
         if snapshot.last_index <= self.snapshot.last_index:
             return
@@ -235,10 +235,10 @@ class RaftNode:
     def ready(self, now_s: float) -> Ready | None:
         """What has to be done since the last call. None if there is nothing.
 
-        A driver sends ``messages``, has hard state, snapshot and entries persisted (in this order, each Ready behind
-        the one before), and when that is synced calls `persisted` and sends ``messages_after``; one without anything to
-        persist waits for those before it all the same. An installed snapshot is restored into the state machine once it
-        is synced, and before any later ``committed`` is applied.
+        A driver sends ``messages``, then persists hard state, snapshot and entries, in that order and one Ready after
+        another. Once they are synced, it calls `persisted` and sends ``messages_after``. A Ready with nothing to
+        persist still waits for the earlier ones. An installed snapshot is restored into the state machine once it is
+        synced, and before any later ``committed`` is applied.
         """
         if self._leadership is not None:
             self._leadership.send(now_s)
@@ -321,8 +321,8 @@ class RaftNode:
     def _begin_alone(self, now_s: float) -> None:
         """The only voter becomes the leader without an election.
 
-        Where no other node has ever been a member, nobody can have led in its term or have any of its entries, so that
-        even the term may stay: then there is nothing to write at a start.
+        If no other node has ever been a member, nobody else can have led in this term or hold its entries. So the term
+        can stay, and startup needs no write.
         """
         if self.configuration.voters != {self.node_id}:
             return
@@ -338,8 +338,8 @@ class RaftNode:
     def _may_lead(self, node_id: int, now_s: float) -> bool:
         """Whether to accept another node as a leader or candidate.
 
-        Only voters do. This node may have missed that one has come to vote since: so it believes that, too, as long as
-        it hears of no leader, unless it is the only voter itself and would have to know.
+        Only voters may. But this node may have missed a promotion, so it also accepts others while it has no leader. A
+        sole voter doesn't, because it would know of any promotion.
         """
         voters = self.configuration.voters
         if node_id in voters or node_id == self.leader:
@@ -351,10 +351,10 @@ class RaftNode:
         return self._leadership is not None or now_s < self._leader_heard_s + self.config.election_least_s
 
     def _may_campaign(self) -> bool:
-        """Voters may, and who was one before a change that may not be committed: perhaps nobody else has its entry.
+        """Voters may. So may a former voter whose change isn't known to be committed: only it may have that entry.
 
-        Then no other can win, and without a leader nothing is committed any more (thesis §4.2.2). Its own vote counts
-        only where it is a voter still.
+        In that case no other node can win, and without a leader nothing is committed any more (thesis §4.2.2). Its own
+        vote counts only if it is still a voter.
         """
         if self.node_id in self.configuration.voters:
             return True
@@ -452,7 +452,7 @@ class RaftNode:
     def _append(self, request: AppendRequest) -> None:
         prev = request.prev_index
         entries = request.entries
-        if prev < self.log.prev_index:  # so far all is committed here, and the same
+        if prev < self.log.prev_index:  # everything up to here is committed, and so identical
             entries = entries[self.log.prev_index - prev :]
             prev = self.log.prev_index
         elif self.log.term_at(prev) != request.prev_term:
@@ -464,8 +464,8 @@ class RaftNode:
         last = prev + len(entries)
         self.commit = max(self.commit, min(request.commit, last))
         response = self._append_response(request.sender, True, min(last, self.log.last_index), request.round)
-        # a heartbeat, which is about what is known to be synced here, is answered also while the disk stands still:
-        # a leader mustn't step down, nor sessions end, because of that
+        # Answer a heartbeat even while the disk stalls, since it refers only to synced entries. A stalled disk mustn't
+        # make the leader step down or sessions expire.
         if self.log.persisted_index >= last and self._synced_term == self.term:
             self.send(response)
         else:

@@ -8,9 +8,9 @@ from walrusmq.consensus.raft.types import AppendResponse, Message
 
 
 def without_promises_from(index: int, messages: Iterable[Message]) -> list[Message]:
-    """The messages but for those that promise entries from ``index`` on, in whose place others will be synced.
+    """Filter out the messages that acknowledge entries from ``index`` on, because those are being replaced.
 
-    Sent all the same, they would have the leader of an earlier term commit what isn't here.
+    Sending them would let an earlier term's leader commit entries that this node doesn't have.
     """
     return [
         message

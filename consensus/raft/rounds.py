@@ -1,6 +1,6 @@
-"""Rounds: the leader asks all voters whether it still leads, and a majority's answers say that it did when it asked.
+"""Rounds: the leader asks all voters to confirm it. A majority proves that it was still the leader when it asked.
 
-With them reads are linearizable without an entry of their own (thesis §6.4), and sessions are lengthened (design §3).
+Rounds make reads linearizable without a log entry (thesis §6.4), and they extend sessions.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections import deque
 from typing import NamedTuple
 
 MAX_REMEMBERED_ROUNDS = 1024
-"""Rounds whose beginnings are remembered: one begins with each heartbeat, and each time that reads have gathered."""
+"""How many rounds' start times are kept. A round starts with each heartbeat, and whenever reads are waiting."""
 MAX_WAITING_READS = 10_000
 
 

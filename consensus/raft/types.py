@@ -50,9 +50,9 @@ NO_SNAPSHOT = Snapshot(0, 0, b"")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoteRequest:
-    """A candidate asks for a vote; ``is_pre``: it asks whether it would get one in ``term``, and nobody changes.
+    """A candidate asks for a vote. With ``is_pre``, it only asks whether it would get one in ``term``.
 
-    ``is_transfer``: the leader itself has asked for this election, so that nobody need protect it.
+    ``is_transfer`` means that the leader requested this election, so voters needn't protect it.
     """
 
     sender: int
@@ -66,7 +66,7 @@ class VoteRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VoteResponse:
-    """The term is the one that was asked for where a pre-vote is granted, else the voter's own."""
+    """A granted pre-vote carries the requested term. Any other response carries the voter's own."""
 
     sender: int
     to: int
@@ -94,7 +94,7 @@ class AppendRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppendResponse:
-    """``index``: up to where the follower's log is the leader's and synced; where it was refused, the ``prev_index``.
+    """``index`` is how far the follower's log matches and is synced. In a refusal, it is the ``prev_index``.
 
     ``hint_index`` and ``hint_term`` say where a refused leader should look next. ``last_index`` is where the follower's
     log ends, so that the leader sees what got lost.
@@ -113,7 +113,7 @@ class AppendResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotPiece:
-    """Bytes of the snapshot that stands for all entries up to ``last_index``, from ``offset`` on of ``size`` in all."""
+    """A chunk of the snapshot that covers entries up to ``last_index``. It starts at ``offset`` of ``size`` bytes."""
 
     sender: int
     to: int
@@ -129,7 +129,7 @@ class SnapshotPiece:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotResponse:
-    """How far the follower has got with that snapshot: the offset of the next piece; ``is_done``: it is installed."""
+    """The offset of the next chunk that the follower needs. ``is_done`` means that the snapshot is installed."""
 
     sender: int
     to: int

@@ -115,8 +115,8 @@ class Acceptor:
         self.connections.add(connection)
         self._unproven[connection] = None
         if len(self._unproven) > self._limits.unproven_connections:
-            # the oldest, since a node takes milliseconds for its hello, and a flood mustn't keep it out; it is closed a
-            # turn later, and the next one that comes in this turn is to take another's place
+            # Drop the oldest: a real node's hello takes milliseconds, and a flood mustn't lock it out. It closes in the
+            # next loop iteration, so another arrival in this one must evict a different connection.
             oldest = next(iter(self._unproven))
             del self._unproven[oldest]
             self._turn_away(oldest, "unproven_connections", self._limits.unproven_connections)

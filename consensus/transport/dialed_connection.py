@@ -174,7 +174,7 @@ class DialedConnection(FramedConnection):
     def call(self, request: Any) -> asyncio.Future[Any]:
         """Send a request. Returns a future of the response, which may fail with ConnectionLost. Raises NotSent.
 
-        Who doesn't wait any more cancels the future; the request stays outstanding until it is answered.
+        To stop waiting, cancel the future. The request stays outstanding until it is answered.
         """
         if self._peer is None or self.is_closing:
             raise PeerUnreachable(f"the connection to {self.peer_address} is closed")

@@ -81,7 +81,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         self.go_on()
 
     def go_on(self) -> None:
-        """Handle the received frames, then read on."""
+        """Handle the received frames, then resume reading."""
         frames = self._frames
         if frames is None or self.is_closing:
             return

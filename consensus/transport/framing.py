@@ -69,7 +69,7 @@ def read_answer(frame: Any) -> tuple[int, int]:
 
 
 class FrameReader:
-    """Takes bytes as they come and gives whole frames: read into ``space()``, then say how much to ``received``.
+    """Splits a byte stream into frames. Read into ``space()``, then pass the byte count to ``received``.
 
     The buffer grows as bytes of a frame really arrive: an announced size costs nothing.
     """
@@ -93,14 +93,14 @@ class FrameReader:
         return len(self._buffer)
 
     def space(self) -> memoryview:
-        """Where the next bytes go: never empty. To be let go of before ``received``'s frames are gone through."""
+        """A non-empty buffer for the next bytes. Release it before iterating over ``received``."""
         return memoryview(self._buffer)[self._have :]
 
     def received(self, count: int) -> Iterator[memoryview]:
         """Each whole frame, without its size; it is valid until the next one is asked for.
 
-        Must be gone through to the end, unless the connection ends. Raises MalformedMessage for a size that no frame
-        has; ``max_frame_bytes`` may be changed between two frames.
+        Iterate to the end, unless the connection ends. Raises MalformedMessage for an invalid size. ``max_frame_bytes``
+        may be changed between two frames.
         """
         self._have += count
         position = 0

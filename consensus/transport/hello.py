@@ -2,11 +2,11 @@
 
     dialer                                       acceptor
     Hello: who I am, whom I want, a nonce   →
-                                            ←    who I am, the version that we go on in, a nonce
+                                            ←    who I am, the version to use, a nonce
     HelloProof: HMAC over both bodies       →                                   (with a secret only)
                                             ←    HMAC over both bodies
 
-The dialer proves first. Each side draws its own nonce, so that nothing recorded fits another hello.
+The dialer proves first. Each side generates its own nonce, so that a recorded hello can't be replayed.
 """
 
 from __future__ import annotations
@@ -48,8 +48,8 @@ _PROOF_ID = 2
 class Identity:
     """Who a node says it is: ``node_id`` -1 and ``cluster_id`` None before it has joined.
 
-    ``incarnation`` is 0 before the node has registered; ``start_id``, 16 bytes, is drawn at each start of the process;
-    ``reached_at`` is where others reach it, if it knows.
+    ``incarnation`` is 0 before the node has registered; ``start_id``, 16 bytes, is generated at each start of the
+    process; ``reached_at`` is where others reach it, if it knows.
     """
 
     cluster_id: str | None
@@ -176,11 +176,11 @@ class DialerHello:
 class AcceptorHello:
     """The side that answers. ``received`` takes frames and gives the answers; then ``peer`` or ``refusal`` is set.
 
-    After a refusal the answer is to be sent, and the connection closed.
+    After a refusal, the caller sends the response and closes the connection.
     """
 
     def __init__(self, identity: Identity, secret: Secret | None, nonce: bytes, admit: Callable[[Peer], None]) -> None:
-        """``admit`` is asked last, about a peer that has proven what it must, and raises HelloRefused."""
+        """``admit`` is called last, once the peer is authenticated. It may raise HelloRefused."""
         assert len(nonce) == NONCE_BYTES
         self.peer: Peer | None = None
         self.refusal: HelloRefused | None = None
@@ -233,7 +233,7 @@ class AcceptorHello:
         return self._answer_body
 
     def _check(self, hello: HelloRequest) -> Peer:
-        """Whom the hello tells of, as far as it can be without proof. Raises HelloRefused."""
+        """Validate the hello as far as possible without the proof, and return its peer. Raises HelloRefused."""
         me = self._identity
         purpose = _purpose(hello)
         version = min(hello.max_version, me.max_version)
@@ -276,7 +276,7 @@ class AcceptorHello:
 
 
 def _purpose(hello: HelloRequest) -> Purpose:
-    """What the connection is for. Raises InvalidHello where fields are none that a node sends."""
+    """What the connection is for. Raises InvalidHello for invalid fields."""
     try:
         purpose = Purpose(hello.purpose)
     except ValueError:

@@ -10,11 +10,11 @@ MIB = 1 << 20
 CONTROL_FRAME_BYTES = 4 * MIB
 """An entry of the metadata log is 1 MiB at the most, and several messages share a frame."""
 REPLICATION_FRAME_BYTES = 101 * MIB
-"""Batches as large as ``socket.request.max.bytes`` lets them come in."""
+"""Large enough for any batch that ``socket.request.max.bytes`` allows."""
 BULK_FRAME_BYTES = 16 * MIB
 JOIN_FRAME_BYTES = 1 << 16
 UNPROVEN_FRAME_BYTES = 1 << 12
-"""Before a node has shown who it is: a hello has some hundred bytes."""
+"""The limit before a node is authenticated. A hello has a few hundred bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,14 +32,14 @@ class TransportLimits:
     unproven_connections: int = 64
     #: Accepted connections of nodes that want to join.
     join_connections: int = 16
-    #: Requests of one connection that are in work. Then a control connection gets an error for more, since Raft's
-    #: messages must not wait for commands; another one isn't read further until some are answered.
+    #: Requests in progress per connection. Beyond this, a control connection gets errors, since Raft messages must not
+    #: wait for commands. Other connections aren't read until some requests are answered.
     requests_in_work: int = 256
     #: Requests on one connection that this node waits for, besides batches of Raft's messages.
     outstanding_requests: int = 1024
-    #: The same two limits for urgent requests, which the others don't count for.
+    #: The same two limits for urgent requests, which are counted separately.
     urgent_requests: int = 64
-    #: Bytes that this node has handed to one connection and that haven't left; requests beyond are refused.
+    #: Unsent bytes per connection. Further requests are refused.
     unsent_bytes: int = 64 * MIB
     #: Raft messages that wait for one connection.
     queued_messages: int = 4096
@@ -67,8 +67,8 @@ class TransportTimes:
     connect_ms: int = 1_000
     #: From the connection to the end of the hello.
     handshake_ms: int = 3_000
-    #: Nothing was heard for so long although something is outstanding: the connection is dead. Shorter than an
-    #: election on the control connection; longer where large frames go.
+    #: A connection is dead if it is silent this long while a response is due. This is shorter than an election on the
+    #: control connection, and longer on those with large frames.
     control_silence_ms: int = 1_000
     replication_silence_ms: int = 2_000
     bulk_silence_ms: int = 10_000
@@ -76,12 +76,12 @@ class TransportTimes:
     idle_ping_ms: int = 1_000
     #: How often all of this is checked.
     check_ms: int = 50
-    #: An accepted connection on which no byte came for so long is closed: the other side pings more often.
+    #: An accepted connection is closed after being silent this long. The other side pings more often.
     accepted_idle_ms: int = 10_000
     reconnect_least_ms: int = 50
     reconnect_most_ms: int = 2_000
-    #: A node with the same id was heard of so recently: it lives, and the newcomer is refused. Longer than from one
-    #: ping to the next; a process that was killed has closed its connections long before it is back.
+    #: If a node with the same id was heard from this recently, it is alive, and the newcomer is refused. This is longer
+    #: than the ping interval. A killed process closes its connections long before it is back.
     id_taken_ms: int = 2_500
 
     def __post_init__(self) -> None:

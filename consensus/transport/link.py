@@ -1,6 +1,6 @@
 """A connection to one node for one purpose. It reconnects whenever the connection is lost.
 
-A node may have moved, and only say so: then it is looked for there and at its known address in turn.
+If a node claims to have moved, the link alternates between the claimed address and the known one.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ logger = logging.getLogger("walrusmq.transport")
 
 #: After a connection that lasted this long, the next retry comes soon.
 STABLE_S = 1.0
-#: Why a node isn't found, as told since the last connection: at two addresses the reasons may come in turn.
+#: The failure reasons logged since the last connection. With two addresses, they may alternate.
 MAX_REASONS = 16
 
 Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
@@ -95,7 +95,7 @@ class Link:
             try:
                 connection = await self._dial(address, self.purpose, self.node_id)
                 self.last_address = address
-                self._told_was_tried = not is_told  # it is looked for first where it was found
+                self._told_was_tried = not is_told  # try the last working address first
                 await self._be_connected(connection)
             except TransportError as error:
                 self._told_was_tried = is_told

@@ -1,7 +1,7 @@
 """Closes a listening address without losing a connection that asyncio is just accepting.
 
-What was accepted becomes a connection some turns of the loop later, in a task of its own that fails on a closed server
-(``Server._attach``): the socket stays open then, and whoever connected waits for ever.
+An accepted socket becomes a connection some turns of the loop later, in a task of its own that fails on a closed server
+(``Server._attach``): the socket stays open then, and the client waits forever.
 """
 
 from __future__ import annotations

@@ -14,10 +14,9 @@ class Verdict(Enum):
 
 
 class Liveness:
-    """Of one connection that is checked every ``check_ms``.
+    """Tracks one connection, which is checked every ``check_ms``.
 
-    Time counts only as far as checks come in time: a loop that was held up has heard nothing of anybody, which says
-    nothing about them.
+    Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.
     """
 
     __slots__ = ("_check_ms", "_checked_ms", "_idle_ms", "_idle_ping_ms", "_is_pinged", "_silence_ms", "_waited_ms")

@@ -1,7 +1,7 @@
 """Proves that a node knows ``cluster.secret``, by HMAC-SHA256 over the whole hello. The secret is never sent.
 
-What is authenticated is the hello. The connection isn't encrypted: who can change packets on the network between nodes
-can still do harm, so that network should be the nodes' own.
+Only the hello is authenticated. The connection isn't encrypted, so anyone who can alter packets between nodes can still
+do harm. Use a private network.
 """
 
 from __future__ import annotations

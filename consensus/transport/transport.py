@@ -119,7 +119,7 @@ class Transport:
     def set_peers(self, peers: Mapping[int, Address]) -> None:
         """Stay connected to these nodes, and to no others. The node's own id is ignored.
 
-        A transport that is stopping makes none any more.
+        A stopping transport makes no new connections.
         """
         if self._is_stopping:
             return
@@ -181,8 +181,8 @@ class Transport:
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
         """Send a single request to an address, to join a cluster or to look for other nodes.
 
-        If it is a node that connections are kept to, it is dialed there too from then on. Raises PeerUnreachable,
-        HelloRefused, NotSent, OutcomeUnknown.
+        If a known peer answers, its link also tries that address from then on. Raises PeerUnreachable, HelloRefused,
+        NotSent, OutcomeUnknown.
         """
         connection = await self._dial(address, Purpose.JOIN, NO_NODE)
         self._heard_at(connection.greeted.result().node_id, address)

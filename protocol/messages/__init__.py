@@ -1,6 +1,6 @@
 """The APIs that WalrusMQ can read and write, by their keys. The messages of each are in a module with its name.
 
-A module is loaded when its messages are first asked for, so that a start pays for those only that it uses.
+Each module is imported on first use, to keep startup fast.
 """
 
 from __future__ import annotations

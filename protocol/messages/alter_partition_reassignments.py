@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments: have partitions led by other nodes (KIP-455).
+"""AlterPartitionReassignments: move partitions to other nodes (KIP-455).
 
 A tagged field of our own asks for what Kafka has no request for: a rollover to whichever node is next.
 """

@@ -32,7 +32,7 @@ class ConsumerGroupHeartbeatRequest:
 
 @struct
 class Assignment:
-    """What a member is to read."""
+    """The partitions assigned to a member."""
 
     topic_partitions: list[TopicPartitions] = field(Array(TopicPartitions), "0+")
 

@@ -1,6 +1,6 @@
 """The consumer protocol: what consumers tell each other through JoinGroup and SyncGroup (KIP-429, KIP-792, KIP-881).
 
-An int16 stands before each message: its version.
+Each message is prefixed with its version, as an int16.
 """
 
 from __future__ import annotations

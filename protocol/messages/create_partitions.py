@@ -8,14 +8,14 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class CreatePartitionsAssignment:
-    """The replicas of one new partition; the first leads at first."""
+    """The replicas of one new partition; the first is the initial leader."""
 
     broker_ids: list[int] = field(Array(Int32), "0+")
 
 
 @struct
 class CreatePartitionsTopic:
-    """A topic and how many partitions it is to have; without assignments the broker places the new ones."""
+    """A topic and how many partitions it should have; without assignments the broker places the new ones."""
 
     name: str = field(String, "0+")
     count: int = field(Int32, "0+")

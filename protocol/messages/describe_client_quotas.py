@@ -25,7 +25,7 @@ class DescribeClientQuotasRequest:
 
 @struct
 class EntityData:
-    """A part of whom a quota is for: a user, client id or address; null is the default."""
+    """One component of a quota's entity: a user, client id or address. Null is the default."""
 
     entity_type: str = field(String, "0+")
     entity_name: str | None = field(String, "0+", nullable="0+")

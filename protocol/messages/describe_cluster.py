@@ -1,6 +1,6 @@
 """DescribeCluster: the nodes of the cluster, for admin clients (KIP-700).
 
-What Kafka has no fields for goes in tagged fields of our own, from tag 10000 on: only to who asks for them, and others
+Extra information goes in our own tagged fields, from tag 10000 on. They are sent only on request, and other clients
 skip them.
 """
 
@@ -37,10 +37,10 @@ class DescribeClusterBroker:
 
 @struct
 class NodeDetails:
-    """A node as the cluster knows it, live or not; what nobody could tell is -1, or empty.
+    """A node as the cluster knows it, live or not. Unknown values are -1 or empty.
 
-    ``session_age_ms`` is how long ago the controller last heard of it. ``segments_led`` are open ones, ``entries`` and
-    ``size_bytes`` those of all segments in the partitions that it leads.
+    ``session_age_ms`` is how long ago the controller last heard from it. ``segments_led`` are open ones, ``entries``
+    and ``size_bytes`` those of all segments in the partitions that it leads.
     """
 
     node_id: int = field(Int32, "0+")

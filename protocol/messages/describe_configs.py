@@ -35,7 +35,7 @@ class DescribeConfigsSynonym:
 
 @struct
 class DescribeConfigsResourceResult:
-    """One setting; the value is null where it is sensitive."""
+    """One setting; the value is null if it is sensitive."""
 
     name: str = field(String, "0+")
     value: str | None = field(String, "0+", nullable="0+")

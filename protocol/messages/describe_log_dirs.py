@@ -41,7 +41,7 @@ class DescribeLogDirsTopic:
 
 @struct
 class DescribeLogDirsResult:
-    """A directory: what it holds, and the size and the free space of its disk, -1 where unknown."""
+    """A directory: what it holds, and the size and the free space of its disk, -1 if unknown."""
 
     error_code: int = field(Int16, "0+")
     log_dir: str = field(String, "0+")

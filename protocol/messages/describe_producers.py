@@ -23,7 +23,7 @@ class DescribeProducersRequest:
 
 @struct
 class ProducerState:
-    """A producer's last batch, and the start of its open transaction; -1 where there is none."""
+    """A producer's last batch, and the start of its open transaction; -1 if there is none."""
 
     producer_id: int = field(Int64, "0+")
     producer_epoch: int = field(Int32, "0+")

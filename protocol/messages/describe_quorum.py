@@ -30,7 +30,7 @@ class DescribeQuorumRequest:
 
 @struct
 class ReplicaState:
-    """A voter or observer and how far it is; timestamps in milliseconds, -1 where unknown."""
+    """A voter or observer and its log position; timestamps in milliseconds, -1 if unknown."""
 
     replica_id: int = field(Int32, "0+")
     replica_directory_id: bytes = field(Uuid, "2+")

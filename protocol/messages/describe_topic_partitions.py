@@ -1,6 +1,6 @@
 """DescribeTopicPartitions: topics and their partitions, page by page (KIP-966).
 
-Segments, which Kafka has no fields for, come in tagged fields of our own, and only to who asks for them.
+Segments, which Kafka has no fields for, come in tagged fields of our own, and only on request.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ class ReplicaState:
 
 @struct
 class FetchPartition:
-    """From where to read one partition, and how much at the most."""
+    """Where to start reading one partition, and the size limit."""
 
     partition: int = field(Int32, "0+")
     current_leader_epoch: int = field(Int32, "9+", default=-1, ignorable=True)
@@ -68,7 +68,7 @@ class FetchRequest:
 
 @struct
 class EpochEndOffset:
-    """Where the log of the fetcher leaves this one, for replicas (KIP-595)."""
+    """Where the fetcher's log diverges from this one, for replicas (KIP-595)."""
 
     epoch: int = field(Int32, "12+", default=-1)
     end_offset: int = field(Int64, "12+", default=-1)
@@ -76,7 +76,7 @@ class EpochEndOffset:
 
 @struct
 class LeaderIdAndEpoch:
-    """The partition's leader, told along with NOT_LEADER_OR_FOLLOWER; -1 is unknown (KIP-951)."""
+    """The partition's leader, sent along with NOT_LEADER_OR_FOLLOWER; -1 is unknown (KIP-951)."""
 
     leader_id: int = field(Int32, "12+", default=-1)
     leader_epoch: int = field(Int32, "12+", default=-1)
@@ -138,7 +138,7 @@ class NodeEndpoint:
 
 @message(api_key=1, kind="response", versions="4-18", flexible="12+")
 class FetchResponse:
-    """What was read; in an incremental session only the partitions with something to tell (KIP-227)."""
+    """What was read; in an incremental session only the partitions that have changed (KIP-227)."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "7+", ignorable=True)

@@ -1,6 +1,6 @@
 """The records of ``__consumer_offsets``: the keys and values in which Kafka keeps offsets and groups.
 
-An int16 stands before each: before a key the type of the record, before a value its version.
+Each has an int16 prefix: the record type for a key, and the version for a value.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What stands before the body in every frame (KIP-482 brought the flexible forms)."""
+"""The headers that precede the body of every frame. KIP-482 added the flexible forms."""
 
 from __future__ import annotations
 

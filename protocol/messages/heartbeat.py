@@ -1,4 +1,4 @@
-"""Heartbeat: a member of a group says that it lives, and hears of a rebalance."""
+"""Heartbeat: a group member reports that it is alive, and learns of rebalances."""
 
 from __future__ import annotations
 

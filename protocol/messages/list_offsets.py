@@ -35,7 +35,7 @@ class ListOffsetsRequest:
 
 @struct
 class ListOffsetsPartitionResponse:
-    """The first offset at or after the timestamp; -1 where there is none."""
+    """The first offset at or after the timestamp; -1 if there is none."""
 
     partition_index: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

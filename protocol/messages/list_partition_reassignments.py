@@ -26,7 +26,7 @@ class ListPartitionReassignmentsRequest:
 
 @struct
 class OngoingPartitionReassignment:
-    """A partition that moves; ``replicas`` includes those to come and those to go."""
+    """A partition that moves; ``replicas`` includes those being added and removed."""
 
     partition_index: int = field(Int32, "0+")
     replicas: list[int] = field(Array(Int32), "0+")

@@ -49,7 +49,7 @@ class MetadataResponsePartition:
 
 @struct
 class MetadataResponseTopic:
-    """One topic; the name is null where an unknown id was asked for."""
+    """One topic; the name is null if an unknown id was asked for."""
 
     error_code: int = field(Int16, "0+")
     name: str | None = field(String, "0+", nullable="12+")

@@ -1,4 +1,4 @@
-"""OffsetCommit: store how far a group has come."""
+"""OffsetCommit: store a group's offsets."""
 
 from __future__ import annotations
 

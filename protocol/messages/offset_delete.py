@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class OffsetDeleteRequestPartition:
-    """A partition whose offset is to go."""
+    """A partition whose offset should be deleted."""
 
     partition_index: int = field(Int32, "0+")
 

@@ -1,4 +1,4 @@
-"""OffsetFetch: how far groups have come, for one up to version 7, for several from version 8 on (KIP-709)."""
+"""OffsetFetch: committed offsets, for one group up to version 7, for several from version 8 on (KIP-709)."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class OffsetFetchRequest:
 
 @struct
 class OffsetFetchResponsePartition:
-    """The offset of one partition, up to version 7; -1 where there is none."""
+    """The offset of one partition, up to version 7; -1 if there is none."""
 
     partition_index: int = field(Int32, "0-7")
     committed_offset: int = field(Int64, "0-7")
@@ -64,7 +64,7 @@ class OffsetFetchResponseTopic:
 
 @struct
 class OffsetFetchResponsePartitions:
-    """The offset of one partition, from version 8 on; -1 where there is none."""
+    """The offset of one partition, from version 8 on; -1 if there is none."""
 
     partition_index: int = field(Int32, "8+")
     committed_offset: int = field(Int64, "8+")

@@ -33,7 +33,7 @@ class OffsetForLeaderEpochRequest:
 
 @struct
 class EpochEndOffset:
-    """The largest epoch up to the one asked for, and its end; -1 where it isn't known."""
+    """The largest epoch up to the one asked for, and its end; -1 if it isn't known."""
 
     error_code: int = field(Int16, "0+")
     partition: int = field(Int32, "0+")

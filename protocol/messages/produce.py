@@ -45,7 +45,7 @@ class BatchIndexAndErrorMessage:
 
 @struct
 class LeaderIdAndEpoch:
-    """The partition's leader, told along with NOT_LEADER_OR_FOLLOWER; -1 is unknown (KIP-951)."""
+    """The partition's leader, sent along with NOT_LEADER_OR_FOLLOWER; -1 is unknown (KIP-951)."""
 
     leader_id: int = field(Int32, "10+", default=-1)
     leader_epoch: int = field(Int32, "10+", default=-1)

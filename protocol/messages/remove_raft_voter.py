@@ -1,4 +1,4 @@
-"""RemoveRaftVoter: a node votes no more on the metadata log (KIP-853)."""
+"""RemoveRaftVoter: remove a voter from the metadata log's quorum (KIP-853)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=81, kind="request", versions="0", flexible="0+")
 class RemoveRaftVoterRequest:
-    """Take a voter's vote; the directory tells two lives of the same id apart."""
+    """Remove a voter. The directory id distinguishes two incarnations of the same node id."""
 
     cluster_id: str | None = field(String, "0+", nullable="0+")
     voter_id: int = field(Int32, "0+")
@@ -17,7 +17,7 @@ class RemoveRaftVoterRequest:
 
 @message(api_key=81, kind="response", versions="0", flexible="0+")
 class RemoveRaftVoterResponse:
-    """Whether it votes no more."""
+    """The result of the removal."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

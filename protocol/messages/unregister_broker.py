@@ -15,7 +15,7 @@ class UnregisterBrokerRequest:
 
 @message(api_key=64, kind="response", versions="0", flexible="0+")
 class UnregisterBrokerResponse:
-    """Whether it is forgotten."""
+    """The result of the removal."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

@@ -1,1 +1,1 @@
-"""Record batches: the 61-byte header, the records behind it, their compression and their checksum."""
+"""Record batches: the 61-byte header, the records after it, their compression and their checksum."""

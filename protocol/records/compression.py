@@ -18,7 +18,7 @@ MAX_UNPACKED_BYTES = 32 * 1024 * 1024
 """The default limit for what one batch may unpack to. A thread needs twice as much for a moment."""
 
 MAX_GZIP_MEMBERS = 64
-"""Clients write one. Each costs a copy of everything behind it."""
+"""Clients write one. Each costs a copy of everything after it."""
 
 XERIAL_MAGIC = b"\x82SNAPPY\x00"
 XERIAL_HEADER = XERIAL_MAGIC + b"\x00\x00\x00\x01\x00\x00\x00\x01"
@@ -28,7 +28,7 @@ GZIP_MAGIC = b"\x1f\x8b"
 GZIP_WBITS = 31
 """For zlib: the largest window, with gzip's header and trailer."""
 ROOM_IS_FULL = "failed to write whole buffer"
-"""How zstd's library says that there is more than it has room for."""
+"""The zstd library's message for output that exceeds the buffer."""
 
 _INT32 = Struct(">i")
 
@@ -53,7 +53,7 @@ class CodecMissing(UnsupportedCompressionType):
 
 
 def compress(codec: Codec, data: Packed) -> bytes:
-    """The records of a batch as one. Raises CodecMissing."""
+    """Compress a batch's records as one block. Raises CodecMissing."""
     if codec is Codec.NONE:
         return bytes(data)
     if codec is Codec.GZIP:
@@ -66,11 +66,11 @@ def compress(codec: Codec, data: Packed) -> bytes:
 
 
 def decompress(codec: int, data: Packed, max_bytes: int = MAX_UNPACKED_BYTES) -> bytes:
-    """Unpack `data` to at most `max_bytes`, whatever they claim.
+    """Unpack `data` to at most `max_bytes`, whatever size it claims.
 
-    Bytes behind a gzip or lz4 stream are ignored, as in Kafka. Raises MessageTooLarge where there is more than
-    `max_bytes`, CorruptMessage for data that are cut off or no such stream, CodecMissing, and
-    UnsupportedCompressionType for a number that is no codec.
+    Bytes after a gzip or lz4 stream are ignored, as in Kafka. Raises MessageTooLarge if there is more than
+    `max_bytes`, CorruptMessage for truncated or invalid data, CodecMissing, and UnsupportedCompressionType for an
+    unknown codec number.
     """
     try:
         known = Codec(codec)
@@ -194,7 +194,7 @@ def _snappy_blocks(data: memoryview) -> Iterator[memoryview]:
 
 
 def _decompress_zstd(data: Packed, max_bytes: int) -> bytes:
-    """Into memory that the system hands out as it is touched, since a frame needn't say what it unpacks to."""
+    """Decompress into lazily allocated memory, since a frame needn't state its decompressed size."""
     cramjam = _cramjam(Codec.ZSTD)
     with mmap.mmap(-1, max_bytes + 1) as room:
         try:

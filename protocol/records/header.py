@@ -1,6 +1,6 @@
 """The 61-byte header of a record batch of magic 2 (KIP-98): read, checked for an append, patched in place.
 
-The records behind it stay as the producer packed them. Base offset and leader epoch lie outside the checksum, so a
+The records after it stay as the producer packed them. Base offset and leader epoch lie outside the checksum, so a
 broker can place a batch without touching it; attributes and timestamps lie inside.
 """
 
@@ -121,34 +121,34 @@ class BatchHeader(NamedTuple):
 
     @property
     def delete_horizon_ms(self) -> int | None:
-        """When a compacted log may drop the batch's tombstones (KIP-534); it then stands in base_timestamp."""
+        """When a compacted log may drop the batch's tombstones (KIP-534); it is then stored in base_timestamp."""
         return self.base_timestamp if self.attributes & DELETE_HORIZON else None
 
 
 def parse_header(buffer: bytes | bytearray | memoryview, position: int = 0) -> BatchHeader:
-    """The header at `position`, unchecked. Raises CorruptMessage where fewer than 61 bytes are left."""
+    """The header at `position`, unchecked. Raises CorruptMessage if fewer than 61 bytes are left."""
     if len(buffer) - position < HEADER_BYTES:
         raise CorruptMessage(f"{len(buffer) - position} bytes are too few for the header of a record batch")
     return _new_tuple(BatchHeader, _unpack_header(buffer, position))
 
 
 def codec_in(batch: memoryview) -> int | None:
-    """The number of the codec in the header of what may be a batch; None where it is too short to say."""
+    """The number of the codec in the header of what may be a batch; None if it is too short to say."""
     return batch[CODEC_AT] & CODEC_MASK if len(batch) > CODEC_AT else None
 
 
 def check_batch(batch: memoryview) -> BatchHeader:
-    """As `check_fields`, which the hot path uses: what a producer sent, checked, with names for its fields."""
+    """Like `check_fields`, which the hot path uses, but returns the header with named fields."""
     return _new_tuple(BatchHeader, check_fields(batch))
 
 
 def check_fields(batch: memoryview) -> tuple[int, ...]:
-    """What a producer sent for one partition, checked without unpacking its records: exactly one good batch.
+    """Check that a producer sent exactly one valid batch for a partition, without unpacking its records.
 
     The order and the codes are Kafka's (4.4, Produce 3 to 13): TransactionsNotSupported; CorruptMessage for a wrong
-    checksum, magic or length; UnsupportedCompressionType; InvalidRecord for all else, as a control batch, a base offset
-    other than 0, a count that doesn't fit the offsets or the bytes. Only the MessageTooLarge for more than MAX_RECORDS
-    is ours. zstd before Produce 7 is the caller's to refuse.
+    checksum, magic or length; UnsupportedCompressionType; InvalidRecord for everything else, such as a control batch, a
+    base offset other than 0, a count that doesn't fit the offsets or the bytes. Only the MessageTooLarge for more than
+    MAX_RECORDS is ours. The caller must refuse zstd before Produce 7.
     """
     size = len(batch)
     if size < HEADER_BYTES:
@@ -208,7 +208,7 @@ def _can_hold(batch: memoryview, size: int, count: int) -> bool:
 
 
 def _first_record_end(batch: memoryview) -> int:
-    """Where the first record ends by its length; 0 where no record has that length."""
+    """The end of the first record according to its length, or 0 if that length is impossible."""
     try:
         length, start = read_varint(batch, HEADER_BYTES)
     except IndexError:

@@ -1,4 +1,4 @@
-"""What Produce answers to bytes that aren't exactly one batch of magic 2: old message sets, several batches, garbage.
+"""Produce errors for bytes that aren't exactly one batch of magic 2: old message sets, several batches, garbage.
 
 A message set of magic 0 or 1, and a batch of magic 2, begin alike: an int64 offset and an int32 size of all after it,
 and have their magic at byte 16. So one walk over sizes and magics tells them apart. Since Produce 3 (KIP-98) the data
@@ -19,7 +19,7 @@ CRC_AT = 17
 CRC_COVERS_FROM = 21
 CURRENT_MAGIC = 2
 LOG_OVERHEAD_BYTES = 12
-"""The offset and the size that stand before what the size counts, in every format."""
+"""The offset and size fields, which the size doesn't count in any format."""
 MIN_LEGACY_MESSAGE_BYTES = 14
 """A message of magic 0 with neither key nor value: no entry of any format is smaller."""
 MIN_BATCH_LENGTH = 49
@@ -37,7 +37,7 @@ class NotOneBatch(InvalidRecord):
 def entry_magics(buffer: memoryview) -> Iterator[tuple[int, int]]:
     """The magic and the size field of each whole entry, batch or old message, that the buffer begins with.
 
-    Ends quietly where an entry is cut off, as Kafka does. Raises CorruptMessage at a size or magic that can't be.
+    Ends quietly where an entry is cut off, as Kafka does. Raises CorruptMessage at an invalid size or magic.
     """
     position = 0
     while (left := len(buffer) - position) >= LOG_OVERHEAD_BYTES:

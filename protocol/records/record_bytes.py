@@ -62,7 +62,7 @@ def unpack(batch: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPACKED_
 
 
 def pack(header: BatchHeader, records: bytes | bytearray, codec: Codec) -> bytearray:
-    """A batch of these records with the fields of `header` but for codec, length and checksum. Raises CodecMissing."""
+    """A batch of these records with the fields of `header` except codec, length and checksum. Raises CodecMissing."""
     body = compress(codec, records)
     batch = bytearray(
         pack_header(
@@ -100,7 +100,7 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
             end = at + length
             if length < MIN_RECORD_BYTES - 1 or end > total:
                 raise InvalidRecord(f"record {index} has a length of {length} bytes where {total - at} are left")
-            timestamp_delta, at = read_varint(records, at + 1)  # behind the attributes, which mean nothing yet
+            timestamp_delta, at = read_varint(records, at + 1)  # after the attributes, which are unused
             offset_delta, at = read_varint(records, at)
             if not next_delta <= offset_delta <= last_delta:
                 raise WronglyNumbered(
@@ -132,7 +132,7 @@ def walk(records: bytes, header: BatchHeader, pause: Pause = no_pause) -> Iterat
 
 
 def _skip_headers(records: bytes, position: int, count: int, pause: Pause) -> int:
-    """Where so many headers end. Raises IndexError, besides InvalidRecord, where the bytes end too early."""
+    """Skip this many headers. Raises IndexError, besides InvalidRecord, where the bytes end too early."""
     if count < 0:
         raise InvalidRecord(f"a record of {count} headers")
     for index in range(count):
@@ -162,9 +162,9 @@ def batch_keys(
 def first_since(
     records: bytes, header: BatchHeader, timestamp: int, start_offset: int, pause: Pause = no_pause
 ) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record as late as `timestamp` (ms), at `start_offset` or behind it.
+    """(timestamp, offset) of the first record as late as `timestamp` (ms), at or after `start_offset`.
 
-    What lies behind that record isn't looked at. Raises what `walk` does.
+    Later records aren't read. Raises what `walk` does.
     """
     base_timestamp, start_delta = header.base_timestamp, start_offset - header.base_offset
     for _, _, timestamp_delta, offset_delta, *_ in walk(records, header, pause):

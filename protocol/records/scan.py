@@ -47,7 +47,7 @@ class _Window:
         return self._block[position - self._start :][:size]
 
     def piece(self, position: int, size: int) -> memoryview:
-        """Up to `size` bytes from `position` on, those that need no reading if there are any; none behind the end."""
+        """Up to `size` bytes from `position` on, from memory if any are buffered. Empty past the end."""
         if not self._start <= position < self._start + len(self._block):
             self._move_to(position)
         return self._block[position - self._start :][:size]
@@ -93,7 +93,7 @@ def _header_at(window: _Window, position: int, end: int) -> BatchHeader:
 
 
 def _checksum(window: _Window, position: int, end: int) -> int:
-    """CRC-32C of the bytes up to `end`; of fewer, and so a wrong one, where the file is shorter than was said."""
+    """CRC-32C of the bytes up to `end`. If the file is too short, it covers fewer bytes and won't match."""
     checksum = 0
     while position < end:
         piece = window.piece(position, end - position)

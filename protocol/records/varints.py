@@ -13,7 +13,7 @@ MAX_ENCODED_BYTES = 10
 def read_varint(data: bytes | memoryview, position: int) -> tuple[int, int]:
     """A varint or varlong and where it ends.
 
-    Raises IndexError where the data end inside it, InvalidRecord where it holds more than an int64.
+    Raises IndexError if the data ends inside it, and InvalidRecord if it overflows an int64.
     """
     byte = data[position]
     if byte < 0x80:

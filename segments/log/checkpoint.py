@@ -1,8 +1,8 @@
-"""Trusted points: a place in an open segment's log up to which nothing needs to be looked at again after a crash.
+"""Trusted points: positions in an open segment's log up to which crash recovery needn't scan.
 
-One stands in the segment's `.checkpoint`, written from time to time once the log is synced up to it. At a clean stop
-those of all partitions go into one file, the clean marker: the next start takes it away before anything is written, and
-scans nothing of the partitions that it names.
+The segment's `.checkpoint` holds one, written periodically once the log is synced that far. A clean shutdown writes
+those of all partitions to one file, the clean marker. The next start removes that file before it writes anything, and
+doesn't scan the partitions listed in it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, P
 from walrusmq.segments.log.small_files import read_whole, unwrap, wrap, write_whole
 
 CHECKPOINT_INTERVAL_BYTES = 32 << 20
-"""Log that a recovery may have to scan: a twentieth of a second, or half of one on a slow disk."""
+"""How much log a recovery may have to scan. That takes 50 ms, or 500 ms on a slow disk."""
 
 MARKER_FILE = "segments.clean"
 _VERSION = 1
@@ -68,7 +68,7 @@ def _decode(data: bytes, at: int) -> tuple[TrustedPoint, int]:
 
 
 def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> TrustedPoint | None:
-    """The segment's last checkpoint; None where there is none that checks out. Raises OSError."""
+    """The segment's last checkpoint, or None if it is missing or invalid. Raises OSError."""
     data = read_whole(files, folder.file(segment_id, CHECKPOINT))
     payload = unwrap(_CHECKPOINT_KIND, _VERSION, data) if data else None
     if payload is None:
@@ -88,7 +88,7 @@ Points = dict[tuple[bytes, int], TrustedPoint]
 
 
 def take_marker(files: Files, folder: str) -> Points:
-    """What the last stop left, if it was clean; after that there is no marker any more. Raises OSError."""
+    """Read and remove the marker of the last shutdown, if that was clean. Raises OSError."""
     path = f"{folder}/{MARKER_FILE}"
     data = read_whole(files, path)
     if data is None:
@@ -105,7 +105,7 @@ def take_marker(files: Files, folder: str) -> Points:
 
 
 def leave_marker(files: Files, folder: str, points: Points) -> None:
-    """Say that the stop was clean: what `points` name is synced, and nothing is written after this. Raises OSError."""
+    """Mark the shutdown as clean. All `points` must be synced, and nothing may be written after. Raises OSError."""
     payload = b"".join(_PARTITION.pack(*key) + point.encode() for key, point in points.items())
     write_whole(files, f"{folder}/{MARKER_FILE}", wrap(_MARKER_KIND, _VERSION, payload))
     files.sync_folder(folder)

@@ -1,7 +1,7 @@
-"""Damaged stretches in the middle of a log: found, kept elsewhere, and taken out, so that readers pass over them.
+"""Finds damaged ranges in the middle of a log, and moves them aside so that readers skip them.
 
-A log is batches back to back. A write that was cut short leaves a torn tail, with nothing behind it. Damage is
-different: a bit has flipped or a sector is gone, and the batches behind it are as good as before.
+A log is batches back to back. A write that was cut short leaves a torn tail, with nothing after it. Damage is
+different: a bit has flipped or a sector is gone, and the batches after it are intact.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 from walrusmq.segments.log.small_files import UNFINISHED, write_exactly
 
 COPY_BYTES = 1 << 20
-"""What is held in memory of a log that is searched or copied."""
+"""The buffer size for searching or copying a log."""
 MAX_FALSE_BATCHES = 1000
-"""Places that look like a batch and aren't one, after which a search gives up. A client could plant many."""
+"""A search gives up after this many false matches, because a client could plant many."""
 
 _EPOCH_AND_MAGIC = Struct(">ib")
 _EPOCH_AT = 12
@@ -41,7 +41,7 @@ class LogPlace(NamedTuple):
     leader_epoch: int
 
     def fits(self, header: BatchHeader, next_offset: int) -> bool:
-        """Whether this may be the header of a batch in this segment, at `next_offset` or behind it."""
+        """Whether this may be the header of a batch in this segment, at or after `next_offset`."""
         return (
             header.magic == CURRENT_MAGIC
             and header.partition_leader_epoch == self.leader_epoch
@@ -51,7 +51,7 @@ class LogPlace(NamedTuple):
 
 
 def scan_in_order(read: Read, position: int, end: int, next_offset: int) -> Iterator[tuple[int, BatchHeader]]:
-    """As `scan_verified`, and holds each batch's offset, which its checksum doesn't cover, to those around it.
+    """Like `scan_verified`, but also checks each batch's offset, which the checksum doesn't cover.
 
     Offsets rise and may have gaps.
     """
@@ -68,11 +68,11 @@ def scan_in_order(read: Read, position: int, end: int, next_offset: int) -> Iter
 
 
 def find_damage(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> list[Stretch]:
-    """The damaged stretches from `position` on, where a scan has stopped, that have whole batches behind them.
+    """Find the damaged ranges that are followed by intact batches, from the `position` where a scan stopped.
 
-    None: it is a torn tail that stands there. Raises OSError.
+    If there are none, the log ends in a torn tail. Raises OSError.
     """
-    if position:  # after metadata was lost, the batches' epoch may be another than the segment's
+    if position:  # after metadata was lost, the batches' epoch may differ from the segment's
         place = place._replace(leader_epoch=parse_header(read(HEADER_BYTES, 0)).partition_leader_epoch)
     stretches: list[Stretch] = []
     while (following := next_whole_batch(read, position, end, next_offset, place)) is not None:
@@ -88,10 +88,10 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
 
 
 def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
-    """Where the next whole batch begins behind the damaged one at `position`. `end`: the search was given up.
+    """The start of the next intact batch after the damaged one at `position`, or `end` if the search gave up.
 
-    Records may hold batches, which don't count. So one that begins before the damaged one should end must prove that it
-    was the length that was wrong: the checksum, which doesn't cover the length, holds up to there.
+    A record's value may itself contain a batch. So a match inside the damaged batch counts only if that batch's length
+    was wrong: its checksum, which doesn't cover the length, must be valid up to the match.
     """
     damaged = parse_header(read(HEADER_BYTES, position)) if end - position >= HEADER_BYTES else None
     claimed_end = position
@@ -145,9 +145,9 @@ def _checksum(read: Read, position: int, end: int) -> int:
 
 
 def take_out(files: Files, path: str, stretches: Sequence[Stretch], kept_path: str) -> None:
-    """Write a log again without these stretches; their bytes go to `kept_path`. Raises OSError.
+    """Rewrite a log without these ranges, and save their bytes to `kept_path`. Raises OSError.
 
-    A crash leaves the log as it was or as it is to be.
+    A crash leaves either the old log or the new one.
     """
     fd = files.open(path)
     try:

@@ -1,8 +1,8 @@
-"""Open files, at most so many at a time: 10,000 partitions live with 1,024 descriptors.
+"""A bounded pool of open files, so that 10,000 partitions work with 1,024 descriptors.
 
-A `LogFile` is a path that is opened when somebody needs it. The pool closes the ones that weren't used lately; one that
-is pinned (a stretch of it is on its way to a socket, or a sync of it is under way) stays open until the last pin is
-gone, even where the file was unlinked meanwhile. All calls but `OpenFile.fd` are made on the event loop's thread.
+A `LogFile` is a path that is opened on demand. The pool closes the ones that weren't used recently. A pinned file (one
+that is being sent or synced) stays open until the last pin is gone, even if the file was unlinked meanwhile. All calls
+but `OpenFile.fd` are made on the event loop's thread.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from walrusmq.segments.files import Files
 
 
 class OpenFile:
-    """One descriptor. It closes when the pool has let go of it and no pin is left."""
+    """One descriptor. It closes when the pool has released it and no pin is left."""
 
     __slots__ = ("_is_dropped", "_pins", "_pool", "fd", "was_used")
 
@@ -43,7 +43,7 @@ class OpenFile:
                 self._close()
 
     def drop(self) -> None:
-        """The pool's own hold ends."""
+        """Release the pool's reference."""
         self._is_dropped = True
         if self._pins:
             self._pool.dropped += 1
@@ -56,7 +56,7 @@ class OpenFile:
             self._pool.files.close(fd)
 
     def __del__(self) -> None:
-        """A region that an error dropped unsent keeps its pin, but can't keep its descriptor."""
+        """Close the descriptor even if an error dropped an unsent region without unpinning it."""
         if self._pins:
             self._pool.pinned -= 1
             self._pool.dropped -= self._is_dropped
@@ -72,7 +72,7 @@ class LogFile:
         self._pool = pool
         self.path = path
         self.handle: OpenFile | None = None
-        """The open file, if it is open: what the hot path looks at first."""
+        """The open file, if any. The hot path checks this first."""
 
     def open(self, *, create: bool = False) -> OpenFile:
         """The open file, opened if need be. Raises OSError (FileNotFoundError unless `create`)."""
@@ -89,27 +89,27 @@ class LogFile:
 
     @property
     def may_be_pinned(self) -> bool:
-        """Whether a read that can do without may pin it; false while many are pinned already."""
+        """Whether an optional pin is allowed. False while many files are pinned."""
         return self._pool.pinned < self._pool.max_pinned
 
     def close(self) -> None:
-        """Let go of the descriptor; a later `open` gets a new one."""
+        """Release the descriptor; a later `open` gets a new one."""
         self._pool.forget(self)
 
 
 class HandlePool:
-    """The open files of a store, bounded by `max_open_files`. What was used since it was last looked at stays open."""
+    """The open files of a store, bounded by `max_open_files`. Recently used files stay open."""
 
     def __init__(self, files: Files, max_open_files: int) -> None:
         assert max_open_files > 0
         self.files = files
         self.max_open_files = max_open_files
         self.max_pinned = max(1, max_open_files // 2)
-        """Above it only what can't do without a pin gets one: a sync, and the first stretch of an answer."""
+        """Above this, only syncs and the first region of a response may pin a file."""
         self.pinned = 0
         """Open files with a pin."""
         self.dropped = 0
-        """Those of them that the pool has let go of."""
+        """Pinned files that the pool has released."""
         self._open: dict[LogFile, OpenFile] = {}
 
     def __len__(self) -> int:
@@ -141,12 +141,12 @@ class HandlePool:
             handle.drop()
 
     def close(self) -> None:
-        """Let go of all; pinned ones close with their last pin."""
+        """Release all files. Pinned ones close with their last pin."""
         for file in list(self._open):
             self.forget(file)
 
     def _evict_one(self) -> None:
-        """Let go of one that wasn't used lately and isn't pinned, else of the oldest."""
+        """Release a file that is neither recently used nor pinned, or else the oldest."""
         for _ in range(2 * len(self._open)):
             file, handle = next(iter(self._open.items()))
             if not (handle.was_used or handle.is_pinned):

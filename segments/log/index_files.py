@@ -1,8 +1,8 @@
 """The `.index` and `.times` files of one segment: its sparse indexes on disk, in checksummed blocks.
 
 A block holds the entries of a stretch of log, as two columns, and the position up to which the file covers the log with
-it. Blocks are written behind the log's synced end and never synced: a torn or wrong one is told by its checksum, and
-the rest is made again from the log.
+it. Blocks cover only synced log, and are never synced themselves. The checksum detects a torn or wrong block, and the
+rest is then rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
 from walrusmq.segments.log.small_files import read_whole, write_exactly
 
 SMALL_REST_BYTES = 64 << 10
-"""Log that the files may leave out at its end: one read shows its batches, so small segments need no index files."""
+"""How much of the log's tail may be unindexed. One read covers it, so small segments need no index files."""
 
 _HEAD = Struct("<IIQ")  # CRC-32C of all that follows it, entries, covered position
 _CRC_BYTES = 4
@@ -79,7 +79,7 @@ class IndexBlocks:
 
 
 class IndexFiles:
-    """How far the two files go. `take` is called on the loop, `write` on the thread for files."""
+    """Tracks the two index files. `take` is called on the loop, `write` on the file thread."""
 
     __slots__ = (
         "_files",
@@ -104,7 +104,7 @@ class IndexFiles:
     def load(self, first_offset: int, end_position: int) -> tuple[SegmentIndexes, int]:
         """The indexes as far as the files are good, and the position up to which they cover the log.
 
-        What comes later in the files is written over by the next `write`. Raises OSError.
+        The rest of each file is overwritten by the next `write`. Raises OSError.
         """
         index_data = read_whole(self._files, self._index_path) or b""
         times_data = read_whole(self._files, self._times_path) or b""
@@ -133,7 +133,7 @@ class IndexFiles:
         return indexes, index_covered, times_covered
 
     def are_behind(self, position: int) -> bool:
-        """Whether so much log before `position` isn't covered that it is worth a write, or a warning."""
+        """Whether enough log before `position` is unindexed to justify a write or a warning."""
         return position - self.covered > SMALL_REST_BYTES
 
     def take(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:

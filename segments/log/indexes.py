@@ -15,7 +15,7 @@ from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.segments.facts import NO_TIMESTAMP
 
 INDEX_INTERVAL_BYTES = 4096
-"""Log between two entries, at the least: a lookup then walks over one page or one batch."""
+"""The minimum distance between two entries. A lookup then scans one page or one batch."""
 MAX_RELATIVE_OFFSET = 2**32 - 1
 """Offsets are kept relative to the segment's first in 32 bits; a segment is rolled over before it has more."""
 
@@ -36,7 +36,7 @@ class SegmentIndexes:
         return self.offsets.size_bytes + self.times.size_bytes
 
     def note(self, offset: int, position: int, max_timestamp: int) -> None:
-        """Take in the next batch of the log: every one, in order."""
+        """Index the next batch. Call this for every batch, in order."""
         offsets = self.offsets
         if position >= offsets.next_position:
             offsets.add(offset, position)
@@ -45,7 +45,7 @@ class SegmentIndexes:
             self.max_timestamp = max_timestamp
 
     def note_all(self, batches: Iterable[tuple[int, BatchHeader]]) -> None:
-        """Take in the (position, header) pairs of a scan."""
+        """Index the (position, header) pairs of a scan."""
         for position, header in batches:
             self.note(header.base_offset, position, header.max_timestamp)
 
@@ -74,7 +74,7 @@ class OffsetIndex:
         return len(self.positions) * (self.positions.itemsize + self.relative_offsets.itemsize)
 
     def add(self, offset: int, position: int) -> None:
-        """Note a batch. The caller has looked at `next_position`."""
+        """Add an entry. The caller has checked `next_position`."""
         self.relative_offsets.append(offset - self.first_offset)
         self.positions.append(position)
         self.next_position = position + INDEX_INTERVAL_BYTES
@@ -133,7 +133,7 @@ class TimeIndex:
         return self.first_offset + (self.relative_offsets[at] if at >= 0 else 0)
 
     def count_before(self, offset: int) -> int:
-        """How many entries stand before `offset`."""
+        """How many entries come before `offset`."""
         return bisect_left(self.relative_offsets, offset - self.first_offset)
 
     def truncate(self, end_offset: int) -> None:

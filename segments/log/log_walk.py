@@ -1,4 +1,4 @@
-"""Finding batches in a log by walking over their headers from a place that an index knows.
+"""Finds batches in a log by walking their headers from an indexed position.
 
 Reads are small pieces: a walk begins at most one index interval, or one batch, before what it looks for.
 """
@@ -20,10 +20,9 @@ _FIELDS_BYTES = _POSITION_FIELDS.size
 
 
 def find_batch(files: Files, fd: int, position: int, end: int, offset: int) -> tuple[int, int]:
-    """(position, size) of the first batch from `position` on that contains `offset` or lies behind it; `end` and 0
-    where the last one ends before it.
+    """(position, size) of the first batch from `position` on that ends after `offset`, or (`end`, 0) if none does.
 
-    Raises KafkaStorageError where something else than a batch is found, OSError where the file can't be read.
+    Raises KafkaStorageError if it finds something other than a batch, and OSError if the file can't be read.
     """
     while position < end:
         block = files.pread(fd, min(WALK_BYTES, end - position), position)
@@ -44,9 +43,9 @@ def find_batch(files: Files, fd: int, position: int, end: int, offset: int) -> t
 
 
 def last_boundary(files: Files, fd: int, position: int, limit: int) -> int:
-    """Where the last batch ends that lies whole between the batch boundary `position` and `limit`; `position`: none.
+    """The end of the last whole batch between the boundary `position` and `limit`, or `position` if there is none.
 
-    Raises OSError where the file can't be read.
+    Raises OSError if the file can't be read.
     """
     boundary = position
     while limit - boundary >= _FIELDS_BYTES:

@@ -62,42 +62,42 @@ class OpenLog:
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
         self.checkpoint_position = 0
-        """Up to where the last checkpoint spares a recovery the scan."""
+        """The position of the last checkpoint, where a recovery starts scanning."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
         self.folders_to_sync: tuple[str, ...] = ()
         """Folders whose entries must be on disk before any batch counts as synced."""
         self.has_file = False
-        """Whether the file was there before the first write: sealing the segment before has made it."""
+        """Whether the file existed before the first write, because sealing the previous segment created it."""
         self.file_error: BaseException | None = None
         """Why a thread couldn't make the file: the next write fails with it."""
         self.has_leftover = False
-        """Whether a failed write may have left bytes behind the end."""
+        """Whether a failed write may have left bytes past the end."""
         self.is_rewound = False
         """Whether a sync has failed, and the log ends where the last one before it succeeded."""
         self.slow_write: Callable[[OpenFile, memoryview, int], int | None] | None = None
         """Set by `SlowWrites` while it appends a batch, and called in place of `pwrite`. It notes where the batch goes
         and returns None, or says how many bytes of it a thread has written."""
         self.unwritten_producers: Snapshot | None = None
-        """The state at the first offset, where its file couldn't be written: the segments before are needed still."""
+        """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
         self.sync_error: OSError | None = None
         """Why this file is never synced again: set once, on the commit thread."""
 
     def resume(self, point: TrustedPoint) -> None:
-        """The log was synced up to `point`, and goes on there."""
+        """Resume at `point`, up to which the log was synced."""
         self.end_offset = self.synced_offset = point.end_offset
         self.position = self.synced_position = self.checkpoint_position = point.position
         self.started_ms = point.started_ms
         self.indexes.max_timestamp = self.synced_max_timestamp = point.max_timestamp
 
     def ends_at(self, point: TrustedPoint) -> bool:
-        """Whether `point` is about this log, and its file ends just there. Raises OSError."""
+        """Whether `point` belongs to this log, and its file ends exactly there. Raises OSError."""
         return point.is_about(self.facts) and (self._files.size_of(self.file.path) or 0) == point.position
 
     def skip_to(self, offset: int) -> None:
-        """Go on at `offset` at least: entries up to there were deleted and so may not come again.
+        """Advance to at least `offset`, because earlier entries were deleted and their offsets can't be reused.
 
-        Without `fsync=batch` a crash may take them out of the log after that was recorded. A gap stays in the offsets.
+        Without `fsync=batch` a crash may lose them after the deletion was recorded. A gap stays in the offsets.
         """
         if offset > self.end_offset:
             self.end_offset = self.synced_offset = offset
@@ -108,7 +108,7 @@ class OpenLog:
         return not (self.position or self.has_file or self.folders_to_sync or self.file_error)
 
     def make_file(self) -> tuple[tuple[str, ...], int]:
-        """On the thread for files: make the file. Returns what `take_file` needs. Raises OSError."""
+        """On the file thread: make the file. Returns what `take_file` needs. Raises OSError."""
         return self.folder.create(self.file.path), self._files.open(self.file.path, create=True)
 
     def take_file(self, folders_to_sync: tuple[str, ...], fd: int) -> None:
@@ -117,7 +117,7 @@ class OpenLog:
         self.file.take(fd)
 
     def write(self, batch: memoryview, entries: int, max_timestamp: int) -> bool:
-        """Write one placed batch at the end. False where a thread has to write it first.
+        """Write one placed batch at the end. False if a thread has to write it first.
 
         Raises OSError. Then, and after False, nothing has changed.
         """
@@ -139,7 +139,7 @@ class OpenLog:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         except OSError:
             self.has_leftover = True
-            with suppress(OSError):  # the next write tries again, and isn't made before it succeeds
+            with suppress(OSError):  # the next write retries this, and doesn't proceed until it succeeds
                 self.cut_leftover()
             raise
         offset = self.end_offset
@@ -153,7 +153,7 @@ class OpenLog:
         return True
 
     def synced_to(self, end_offset: int, position: int, max_timestamp: int) -> None:
-        """All up to there is on disk, and so are the names of the file and its folder."""
+        """Record that the log is on disk up to here, along with the names of its file and folder."""
         self.synced_offset, self.synced_position = end_offset, position
         self.synced_max_timestamp = max_timestamp
         if self.folders_to_sync:
@@ -173,19 +173,19 @@ class OpenLog:
         )
 
     def write_checkpoint(self, blocks: IndexBlocks, point: TrustedPoint, producers: Snapshot) -> None:
-        """On the thread for files: spare a recovery the scan up to `point`, which is synced. Raises OSError."""
+        """On the file thread, write a checkpoint at `point`, which must be synced. Raises OSError."""
         self.index_files.write(blocks)
         write_checkpoint(self._files, self.folder, replace(point, producers=encode_snapshot(producers)))
 
     def rewind(self) -> None:
-        """Go back to the synced end: the bytes behind it may never reach the disk. Nothing is written after this."""
+        """Go back to the synced end: the bytes after it may never reach the disk. Nothing is written after this."""
         self.is_rewound = True
         self.end_offset = self.synced_offset
         self.position = self.synced_position
         self.has_leftover = True
 
     def cut_leftover(self) -> None:
-        """Remove what stands behind the end. Raises OSError."""
+        """Truncate any bytes past the end. Raises OSError."""
         if self.file.handle is not None or self._files.exists(self.file.path):
             self._files.ftruncate(self.file.open().fd, self.position)
         self.has_leftover = False

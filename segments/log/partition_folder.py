@@ -1,4 +1,4 @@
-"""The folder of one partition: the names of its files, and its making."""
+"""A partition's folder: creating it, and naming its files."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ TOPIC_ID_BYTES = 16
 TOPIC_NAME_FILE = "topic"
 LOG, INDEX, TIMES, PRODUCERS, CHECKPOINT = "log", "index", "times", "producers", "checkpoint"
 UNSYNCED = "unsynced"
-"""Marks a log whose sync has failed: the system's cache may hold as written what the disk lacks."""
+"""Marks a log whose sync failed. The page cache may hold data that it wrongly considers written."""
 OF_A_LOG = (LOG, INDEX, TIMES)
-"""What each generation of a segment has of its own."""
+"""The files that exist once per generation of a segment."""
 OF_A_SEGMENT = (PRODUCERS, CHECKPOINT, UNSYNCED)
 
 
@@ -30,7 +30,7 @@ def folder_name(topic_id: bytes, index: int) -> str:
 
 
 def parse_folder_name(name: str) -> tuple[bytes, int] | None:
-    """The topic id and partition of a folder's name; None where it isn't one of ours."""
+    """The topic id and partition of a folder's name; None if it isn't one of ours."""
     topic, _, index = name.partition("-")
     try:
         topic_id = bytes.fromhex(topic)
@@ -41,7 +41,7 @@ def parse_folder_name(name: str) -> tuple[bytes, int] | None:
 
 
 class PartitionFolder:
-    """Where one partition's files are. Making it costs nothing; the folder is made with the first append."""
+    """Where one partition's files are. The folder is only created by the first append."""
 
     __slots__ = ("_files", "_has_name", "_parent", "is_durable", "is_made", "path", "topic")
 
@@ -65,9 +65,9 @@ class PartitionFolder:
         return path_aside(self._files, self._parent, path.removeprefix(f"{self._parent}/"))
 
     def create(self, log_path: str) -> tuple[str, ...]:
-        """Make the folder with a first log and the topic's name in it; the folders to sync so that its files stay.
+        """Create the folder, its first log and the topic name file. Returns the folders that need a sync.
 
-        Nothing is done where it was there at the start, or was made before. Raises OSError.
+        Does nothing if the folder already exists. Raises OSError.
         """
         if self.is_durable:
             return (self.path,)
@@ -86,7 +86,7 @@ class PartitionFolder:
         return (self.path, self._parent)
 
     def had_log(self, segment_id: int) -> bool:
-        """Whether a segment's log was there once, though it may be gone: what comes with a log is written after it."""
+        """Whether a segment's log ever existed. Its companion files prove that, since they are written after it."""
         evidence = f"{self.path}/{TOPIC_NAME_FILE}" if segment_id == 1 else self.file(segment_id, PRODUCERS)
         return self._files.exists(evidence)
 
@@ -104,7 +104,7 @@ class PartitionFolder:
         return {parsed[0] for name in self._files.listdir(self.path) if (parsed := _parse_file_name(name)) is not None}
 
     def rename_log(self, segment_id: int, generation: int, wanted: int) -> None:
-        """Give a segment's log the number of another generation; its indexes are made again. Raises OSError."""
+        """Give a segment's log the number of another generation; its indexes are rebuilt. Raises OSError."""
         self.remove_file(segment_id, CHECKPOINT)
         for suffix in (INDEX, TIMES):
             self.remove_file(segment_id, suffix, generation)
@@ -115,11 +115,11 @@ class PartitionFolder:
     def remove_leftovers(
         self, sealed: Sequence[SealedSegment], open_id: int, holds: Callable[[SealedSegment], bool] = lambda facts: True
     ) -> None:
-        """Remove files of segments that aren't in the chain any more, and what was never finished. Raises OSError.
+        """Remove files of segments that aren't in the chain any more, and unfinished files. Raises OSError.
 
-        A log with records goes only if it was replaced or dropped, and all that the metadata names is there. Any other
-        is set aside: one behind the open segment, whose rollover isn't recorded, and all where something is missing.
-        `holds` says which segments should be here: other nodes may have some.
+        A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
+        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. `holds` says
+        which segments should be on this node.
         """
         generations = {facts.id: facts.generation for facts in sealed}
         for name in self._files.listdir(self.path):

@@ -1,7 +1,6 @@
-"""The `.producers` file of a segment: what the partition remembered of producers at the segment's first offset.
+"""A segment's `.producers` file: the producer state at the segment's first offset.
 
-With it a segment's files suffice by themselves. Where it is missing or doesn't check out, it is made again from the
-segments before.
+It makes a segment's files self-contained. If it is missing or invalid, it is rebuilt from earlier segments.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ def remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment
 
 
 def read_producers(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> Snapshot | None:
-    """The state at the segment's first offset; None where there is no file that checks out. Raises OSError."""
+    """The state at the segment's first offset, or None if the file is missing or invalid. Raises OSError."""
     data = read_whole(files, folder.file(segment_id, PRODUCERS))
     payload = unwrap(_KIND, _VERSION, data) if data else None
     if payload is None or _FIRST_OFFSET.unpack_from(payload) != (first_offset,):
@@ -65,7 +64,7 @@ def read_producers(files: Files, folder: PartitionFolder, segment_id: int, first
 def load_producers(
     files: Files, log: OpenLog, sealed: Sequence[SealedSegment], producers: Producers, now_ms: int
 ) -> bool:
-    """Fill `producers` with the state at the open segment's first offset; whether that took a scan of `sealed`.
+    """Fill `producers` with the state at the open segment's first offset. Returns whether it had to scan `sealed`.
 
     `sealed` is the chain before it. Raises OSError.
     """

@@ -1,10 +1,10 @@
-"""What a partition remembers of idempotent producers (KIP-98): it tells a repeated batch from a new one and from a gap.
+"""A partition's idempotent producer state (KIP-98). It detects duplicate batches and gaps.
 
-A plain core: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, asked on the wire: a repeat of
-one of the last five batches is recognised by its first and last sequence number; one that is older looks like a gap.
+A plain core: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, as observed on the wire: a repeat
+of one of the last five batches is recognised by its first and last sequence number; one that is older looks like a gap.
 
-Kafka remembers any number of producers until they expire. Here they are bounded, and whoever has most makes room: the
-address from which most came, and of its connections the one with most. So nobody can push out what others need.
+Kafka remembers any number of producers until they expire. Here the number is limited. Eviction starts with the address
+that has the most producers, and with its connection that has the most. So one client can't evict the others.
 """
 
 from __future__ import annotations
@@ -22,13 +22,15 @@ from walrusmq.protocol.records.header import MAX_SEQUENCE, BatchHeader
 REMEMBERED_BATCHES = 5
 """As many as a producer may have in flight (max.in.flight.requests.per.connection with idempotence)."""
 MAX_PRODUCERS = 5_000
-"""Producers remembered for one partition; all of them are written down at once. One that is forgotten may begin
-anywhere, so that a late retry is stored."""
+"""The limit on producers per partition, which are all written at once.
+
+An evicted producer may start at any sequence number, so a late retry would be stored.
+"""
 MAX_PRODUCERS_IN_ALL = 500_000
 """Producers remembered for all partitions of a node, about 250 MB. Past it, partitions with more than their share have
 no room for more."""
 FORGOTTEN_SHARE = 10
-"""Where there is no room, one in so many is forgotten: few enough to matter little, and enough to do so rarely."""
+"""At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
 UNKNOWN_SENDER = 0
 DEFAULT_EXPIRATION_MS = 86_400_000
 
@@ -39,7 +41,7 @@ _ADDRESS_SHIFT = 32
 
 
 class EarlierOnTheirWay(NotLeaderOrFollower):
-    """A batch lacks those before it, which the partition's last leader may still hand over. Nothing was written."""
+    """Earlier batches are missing, but the previous leader may still hand them over. Nothing was written."""
 
 
 class ProducerBatch(NamedTuple):
@@ -53,11 +55,11 @@ class ProducerBatch(NamedTuple):
 
 
 MAX_REFUSALS = 1000
-"""Producers that are told to send again what was refused: they do so at once, so few are waited for at a time."""
+"""The limit on producers with a refused batch. They retry at once, so there are few at a time."""
 REFUSAL_MS = 120_000
-"""How long a refused batch is waited for: as long as Kafka's own producer tries to deliver one."""
+"""How long to wait for a refused batch to be resent. This is the delivery timeout of Kafka's producer."""
 HAND_OVER_MS = 10_000
-"""How long the node that led a partition before may take to hand over the batches that waited there."""
+"""How long the previous leader may take to hand over its queued batches."""
 
 
 class _Refusal(NamedTuple):
@@ -76,7 +78,7 @@ def sender_id(host: str, port: int) -> int:
 
 
 def address_of(sender: int) -> int:
-    """What the connections of one address have in common."""
+    """The address part of a sender id."""
     return sender >> _ADDRESS_SHIFT
 
 
@@ -93,7 +95,7 @@ class _Producer:
 
 
 class ProducerSnapshot(NamedTuple):
-    """What is remembered of one producer."""
+    """The state of one producer."""
 
     producer_id: int
     epoch: int
@@ -117,12 +119,12 @@ class ProducerTotals:
         self.producers = 0
 
     def change(self, before: int, after: int) -> None:
-        """A partition has another number of producers."""
+        """Record a change in a partition's producer count."""
         self.producers += after - before
         self.partitions += bool(after) - bool(before)
 
     def leave_room_for(self, producers: int) -> bool:
-        """Whether a partition with so many may have one more."""
+        """Whether a partition with this many producers may have one more."""
         return self.producers < MAX_PRODUCERS_IN_ALL or producers * self.partitions < self.producers
 
 
@@ -138,7 +140,7 @@ class Producers:
         self._totals = totals or ProducerTotals()
         self._refusals: dict[int, _Refusal] = {}
         self._complete_ms = 0
-        """When all has come that another node may have to hand over."""
+        """The deadline for the previous leader's handover."""
 
     def __len__(self) -> int:
         return len(self._states)
@@ -146,11 +148,11 @@ class Producers:
     def check(
         self, producer_id: int, epoch: int, base_sequence: int, last_sequence: int, now_ms: int
     ) -> ProducerBatch | None:
-        """The batch that this one repeats; None where it is new and may be appended.
+        """The earlier batch that this one duplicates, or None if it is new and may be appended.
 
         Raises OutOfOrderSequenceNumber for a gap (and for a repeat too old to be known), InvalidProducerEpoch for an
-        epoch below the last one, and for a batch behind one that was refused for now the error that this one got.
-        Raises EarlierOnTheirWay for a gap that may be filled by what another node hands over.
+        epoch below the last one. A batch that follows a temporarily refused one gets the same error. Raises
+        EarlierOnTheirWay for a gap that may be filled by what another node hands over.
         """
         state = self._states.get(producer_id)
         if state is not None and epoch == state.epoch:
@@ -178,11 +180,11 @@ class Producers:
         )
 
     def await_hand_over(self, now_ms: int) -> None:
-        """Another node led the partition until now. What waited there is handed over, maybe behind later batches."""
+        """Expect the previous leader's queued batches, which may arrive after later ones."""
         self._complete_ms = now_ms + HAND_OVER_MS
 
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
-        """A batch was refused for now: until it comes again, those that its producer sent behind it get the same error.
+        """Record a temporary refusal. Until the batch is resent, its producer's later batches get the same error.
 
         They would get OUT_OF_ORDER_SEQUENCE_NUMBER otherwise, on which librdkafka begins a new epoch and sends records
         again that other partitions have stored. Those of an unknown producer, who may begin anywhere, would be stored.
@@ -240,7 +242,7 @@ class Producers:
             self.record(header.producer_id, header.producer_epoch, batch, now_ms)
 
     def snapshot(self, now_ms: int) -> Snapshot:
-        """What is remembered now, without producers that have expired."""
+        """The current state, without producers that have expired."""
         oldest = now_ms - self.expiration_ms
         return [
             ProducerSnapshot(producer_id, state.epoch, state.last_seen_ms, tuple(state.batches), state.sender)
@@ -253,7 +255,7 @@ class Producers:
         return {each.producer_id: each.batches[-1].end_offset - 1 for each in self.snapshot(now_ms)}
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Remember what a snapshot says, and nothing else."""
+        """Replace the state with a snapshot."""
         self._forget(list(self._states))
         for producer_id, epoch, last_seen_ms, batches, sender in snapshot:
             state = self._states[producer_id] = _Producer(epoch, sender)
@@ -263,7 +265,7 @@ class Producers:
         self._totals.change(0, len(self._states))
 
     def clear(self) -> None:
-        """The partition is gone, and what it knew of producers with it."""
+        """Drop all state, because the partition is gone."""
         self.restore([])
 
     def _came_again(self, producer_id: int, epoch: int, base_sequence: int) -> None:
@@ -281,7 +283,7 @@ class Producers:
         return state
 
     def _make_room(self, now_ms: int) -> None:
-        """Forget those that have expired, then those of whoever has most, the ones idle longest first."""
+        """Evict expired producers, then the longest idle ones of the sender that has the most."""
         states = self._states
         expired = now_ms - self.expiration_ms
         of_sender = Counter(state.sender for state in states.values())
@@ -302,7 +304,7 @@ class Producers:
         )
 
     def _forget_refusals(self) -> None:
-        """Forget the oldest of whoever has most. Producers of whom nothing was stored count as one sender."""
+        """Evict the oldest refusals of the sender that has the most. Unknown producers count as one sender."""
         states = self._states
         senders = {each: states[each].sender if each in states else UNKNOWN_SENDER for each in self._refusals}
         ((most, count),) = Counter(senders.values()).most_common(1)
@@ -334,7 +336,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(data: bytes) -> Snapshot:
-    """What `encode_snapshot` wrote. The bytes are checked by the checksum of the file that they come in."""
+    """Decode a snapshot. The checksum of its file has already been verified."""
     (count,) = _COUNT.unpack_from(data)
     position = _COUNT.size
     snapshot: Snapshot = []
@@ -346,7 +348,7 @@ def decode_snapshot(data: bytes) -> Snapshot:
         position = end
         snapshot.append(ProducerSnapshot(producer_id, epoch, last_seen_ms, batches))
     if position == len(data):
-        return snapshot  # written before senders were
+        return snapshot  # the older format, without senders
     senders = _senders(count).unpack_from(data, position)
     return [each._replace(sender=sender) for each, sender in zip(snapshot, senders, strict=True)]
 

@@ -1,8 +1,8 @@
-"""Making an open segment's log ready again at a start: from its last trusted point on, it is what the scan finds.
+"""Recovers an open segment's log at startup, by scanning it from its last trusted point.
 
 After a clean stop the trusted point is the exact end, and nothing is scanned. After any other, the log is read from the
-last checkpoint on, and synced before anybody sees it. A torn tail is cut off. A damaged stretch with whole batches
-behind it is taken out and kept (see `damage`).
+last checkpoint on, and synced before anybody sees it. A torn tail is cut off. A damaged stretch with intact batches
+after it is set aside (see `damage`).
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ class Recovery:
     cut_bytes: int = 0
     cut_reason: str = ""
     damaged_bytes: int = 0
-    """What was in the way of whole batches behind it, and was set aside."""
+    """The damaged bytes before intact batches, which were set aside."""
     has_lost: bool = False
-    """Whether entries are missing that had been synced."""
+    """Whether synced entries are missing."""
     rebuilt: list[str] = field(default_factory=list)
-    """Files that were missing or wrong and have been made again from the log."""
+    """Files that were missing or wrong and have been rebuilt from the log."""
 
     def __str__(self) -> str:
         parts = [f"{self.scanned_bytes} bytes scanned"]
@@ -80,7 +80,7 @@ class LogRecovery:
         self._now_ms = now_ms
         self._path = log.file.path
         self._synced_offset = 0
-        """Up to there offsets have been given, whatever is left of the log."""
+        """Offsets up to here have been assigned, however little of the log is left."""
         self.recovery = Recovery(was_clean=False)
 
     def trust(self, point: TrustedPoint) -> None:
@@ -97,7 +97,7 @@ class LogRecovery:
     def scan(self, limit: int | None = None) -> None:
         """Find out where the log ends, deal with what is torn or damaged, and sync it.
 
-        With `limit`, a sync has failed behind that position: only what stands before it is looked at, nothing changed.
+        With `limit`, a sync failed after that position. Only the log before it is scanned, and nothing is changed.
         Raises OSError.
         """
         size = self._files.size_of(self._path)
@@ -132,10 +132,11 @@ class LogRecovery:
             log.skip_to(self._synced_offset)
 
     def _damage(self, read: Read, end: int) -> list[Stretch]:
-        """Where the scan has stopped: what is in the way of whole batches; nothing where only a torn tail is left.
+        """The damaged ranges where the scan stopped. Empty if only a torn tail is left.
 
-        After a power loss there may be such batches behind a hole though nothing is damaged. They were never
-        acknowledged, and their producers send them again with those that are missing. So all from the hole on goes.
+        After a power loss there may be intact batches after a hole even though nothing is damaged. They were never
+        acknowledged, and their producers send them again with those that are missing. So everything from the hole on is
+        dropped.
         """
         log = self._log
         if log.position == end:
@@ -145,7 +146,7 @@ class LogRecovery:
         return [Stretch(log.position, end)] if damage and self._has_lost_power else damage
 
     def _scan_without(self, damage: list[Stretch], begin: int) -> None:
-        """Take the damaged stretches out of the log, and go on with the scan where the first of them was."""
+        """Remove the damaged ranges, and resume the scan at the first of them."""
         log, files, recovery = self._log, self._files, self.recovery
         kept_path = self._folder.path_aside(self._path)
         damaged_at, last_offset, reason = log.position, log.end_offset - 1, recovery.cut_reason
@@ -182,7 +183,7 @@ class LogRecovery:
     def _make_durable(self, fd: int, begin: int) -> None:
         """Sync what was found from `begin` on. Where a sync has failed before, it is written again first.
 
-        The system takes pages that a failed sync has dropped for written: the next sync would say so, and do nothing.
+        After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """
         segment_id = self._log.facts.id
         has_failed = self._files.exists(self._folder.file(segment_id, UNSYNCED))
@@ -215,7 +216,7 @@ class LogRecovery:
         return point
 
     def _note_missing(self) -> None:
-        """Nothing is left of the log. Unless it has never been there, clients must be able to tell."""
+        """Handle a missing log. If it ever existed, clients must be able to detect the loss."""
         folder, facts = self._folder, self._log.facts
         if self._has_lost_power or not folder.had_log(facts.id):
             return
@@ -262,14 +263,14 @@ class LogRecovery:
 
 
 def started_ms(first_timestamp: int, now_ms: int) -> int:
-    """When a segment began, by the timestamp of its first batch as Kafka does, if nobody noted the time itself."""
+    """A segment's start time. If that wasn't recorded, use its first batch's timestamp, as Kafka does."""
     return now_ms if first_timestamp == NO_TIMESTAMP else min(first_timestamp, now_ms)
 
 
 def complete_indexes(indexes: SegmentIndexes, read: Read, end: int, path: str) -> None:
-    """Add what the indexes lack of the log up to `end`, from its batches' headers. The log itself is trusted.
+    """Complete the indexes up to `end`, from the batch headers. The log itself is trusted.
 
-    A place that is damaged all the same ends it with an error line: what lies behind can't be found.
+    If it is damaged anyway, this stops and logs an error. Later batches can't be found then.
     """
     _, begin = indexes.offsets.floor_position(end)
     try:

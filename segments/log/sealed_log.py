@@ -1,7 +1,7 @@
 """The log file of a sealed segment: checked against its facts when it is first needed, its indexes loaded when needed.
 
-The facts are exact: what a file has behind them isn't looked at. One that is shorter or missing is damaged: what is
-whole of it can be read, and reads go on behind the gaps.
+The facts are exact, so any extra bytes in the file are ignored. A short or missing file is damaged: its intact parts
+stay readable, and reads skip the gaps.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from walrusmq.segments.log.recovery import complete_indexes
 logger = logging.getLogger("walrusmq.segments")
 
 INLINE_REBUILD_BYTES = 4 << 20
-"""Log whose index is made again while a read waits; more than that is done in the background."""
+"""Up to this size, an index is rebuilt while the read waits. Larger ones are rebuilt in the background."""
 MAX_INDEX_CACHE_BYTES = 16 << 20
 """Enough for the indexes of several GB of log that is being read; one of 100 MB takes up to 0.6 MB."""
 ENTRY_OVERHEAD_BYTES = 1024
@@ -36,7 +36,7 @@ ENTRY_OVERHEAD_BYTES = 1024
 
 
 class IndexBeingRebuilt(KafkaStorageError):
-    """The segment can be read again in a moment: its index was lost and is being made from the log."""
+    """The segment can be read again in a moment: its index was lost and is being rebuilt from the log."""
 
 
 class _Rebuilt(NamedTuple):
@@ -46,7 +46,7 @@ class _Rebuilt(NamedTuple):
 
 
 class SealedLog:
-    """Called on the event loop's thread, but for `_rebuild`. A suspect one may be damaged whatever its size."""
+    """Called on the event loop's thread, except for `_rebuild`. A suspect one may be damaged whatever its size."""
 
     __slots__ = (
         "_background",
@@ -85,14 +85,14 @@ class SealedLog:
         self._is_rebuilding = False
         self._was_doubted = False
         self.end_offset = facts.end_offset
-        """Behind the last offset that can be read: the segment's end unless it is damaged."""
+        """The offset after the last readable one. This is the segment's end unless it is damaged."""
         self.size_bytes = facts.size_bytes
         """The bytes that can be read."""
 
     def indexes(self) -> SegmentIndexes:
-        """The indexes, with `end_offset` and `size_bytes` true after it.
+        """Load the indexes. `end_offset` and `size_bytes` are accurate afterwards.
 
-        Raises IndexBeingRebuilt for a while where that takes long, OSError where the disk refuses.
+        Raises IndexBeingRebuilt during a long rebuild, and OSError for disk errors.
         """
         indexes = self._cache.get(self)
         if indexes is None:
@@ -101,13 +101,13 @@ class SealedLog:
         return indexes
 
     def doubt(self) -> None:
-        """A read came upon something else than a batch: check the whole log at the next one. This is done once."""
+        """A read found invalid data, so verify the whole log at the next read. This happens only once."""
         if not self._was_doubted:
             self._was_doubted = self._must_verify = True
             self._cache.remove(self)
 
     def adopt(self, log: OpenLog) -> None:
-        """The segment was sealed just now: its file is open and what the facts say, its indexes are in memory."""
+        """Adopt a newly sealed segment's open file and in-memory indexes, which match its facts."""
         self.file = log.file
         self._is_checked = True
         self._cache.put(self, log.indexes)
@@ -188,7 +188,7 @@ class SealedLog:
         return _Rebuilt(indexes, end_offset, end_position)
 
     def _verify_without(self, damage: list[Stretch], found: DamagedLog) -> _Rebuilt:
-        """Take the damaged stretches out of the log, and look at it again."""
+        """Remove the damaged ranges, and verify the log again."""
         path = self.file.path
         kept_path = self._folder.path_aside(path)
         take_out(self._files, path, damage, kept_path)
@@ -221,7 +221,7 @@ class SealedLog:
 
 
 class IndexCache:
-    """Least recently used out first; the one that was put in last always stays."""
+    """An LRU cache. The newest entry is never evicted."""
 
     def __init__(self, max_bytes: int = MAX_INDEX_CACHE_BYTES) -> None:
         self._max_bytes = max_bytes

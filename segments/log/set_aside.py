@@ -1,6 +1,6 @@
-"""Where the node puts what it can't place: files that hold records, and that its metadata doesn't explain.
+"""The folder for files that hold records but don't match the metadata.
 
-Nothing in there is ever read or removed by the node. Moving it back, or deleting it, is for a person to decide.
+The node never reads or removes them. An operator decides whether to move them back or delete them.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ SET_ASIDE = "set-aside"
 
 
 def set_aside(files: Files, topics_folder: str, name: str) -> str:
-    """Move `name`, a partition's folder or a file in one, out of the way; its new path. Raises OSError."""
+    """Move `name`, a partition's folder or a file in one, aside. Returns its new path. Raises OSError."""
     target = path_aside(files, topics_folder, name)
     files.replace(f"{topics_folder}/{name}", target)
     return target
 
 
 def path_aside(files: Files, topics_folder: str, name: str) -> str:
-    """Where `name` can be set aside: a path that nothing has yet. Raises OSError."""
+    """An unused path at which to set `name` aside. Raises OSError."""
     files.mkdir(f"{topics_folder}/{SET_ASIDE}")
     wanted = f"{topics_folder}/{SET_ASIDE}/{name.replace('/', '.')}"
     if not files.exists(wanted):

@@ -1,7 +1,7 @@
-"""Small files that are read and written whole: a kind, a version, a checksum, and what they say.
+"""Small files that are read and written whole: a kind, a version, a checksum, and a payload.
 
-They are written aside and renamed, so that at any moment a whole one is there, the old or the new. Whatever doesn't
-check out is taken as not there: all of them can be made again from the log.
+They are replaced atomically, by writing a temporary file and renaming it. An invalid file is treated as missing,
+because all of them can be rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def wrap(kind: bytes, version: int, payload: bytes) -> bytes:
 
 
 def unwrap(kind: bytes, version: int, data: Buffer) -> bytes | None:
-    """The payload; None where the bytes aren't a whole file of this kind and version."""
+    """The payload; None if the bytes aren't a whole file of this kind and version."""
     if len(data) < _HEAD.size:
         return None
     found_kind, found_version, checksum, size = _HEAD.unpack_from(data)
@@ -35,7 +35,7 @@ def unwrap(kind: bytes, version: int, data: Buffer) -> bytes | None:
 
 
 def read_whole(files: Files, path: str) -> bytes | None:
-    """All bytes of a file; None where there is none. Raises OSError where it can't be read."""
+    """All bytes of a file; None if there is none. Raises OSError if it can't be read."""
     try:
         fd = files.open(path)
     except FileNotFoundError:
@@ -63,7 +63,7 @@ def read_exactly(files: Files, fd: int, size: int, position: int) -> bytes:
 
 
 def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:
-    """Write all of `data`. Raises OSError where there is no room for it."""
+    """Write all of `data`. Raises OSError if there is no room for it."""
     view = memoryview(data)
     while view:
         written = files.pwrite(fd, view, position)
@@ -74,7 +74,7 @@ def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:
 
 
 def write_whole(files: Files, path: str, data: bytes) -> None:
-    """Put a file in place of `path`, synced before its name changes. The caller syncs the folder where that matters."""
+    """Replace `path` with a file that is synced before the rename. The caller syncs the folder if needed."""
     aside = path + UNFINISHED
     fd = files.open(aside, create=True)
     try:

@@ -3,8 +3,9 @@
 They are framed like Kafka's: request header 2, response header 1, every version flexible. Answers come in any order:
 the correlation id says which request one belongs to. Clients' APIs aren't served there, nor these on a client port.
 
-The hello settles one version for a connection, in which all other APIs are then spoken: when one of them changes, the
-version of all goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they don't fit.
+The hello negotiates one version for a connection, in which all other APIs are then spoken: when one of them changes,
+the version of all goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they are
+incompatible.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ EVERY_PURPOSE = frozenset(Purpose)
 class InternalApi(Api):
     """An API between nodes, and the connections on which it is served.
 
-    One that ``is_urgent`` is sent and served however many other requests are unanswered: a session hangs on it.
+    One that ``is_urgent`` is sent and served however many other requests are unanswered: sessions depend on it.
     """
 
     def __init__(

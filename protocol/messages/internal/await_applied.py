@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10009, kind="request", versions="0", flexible="0+")
 class AwaitAppliedRequest:
-    """``index`` of the entry; after ``timeout_ms`` the answer comes anyhow."""
+    """The entry's ``index``. After ``timeout_ms``, the node responds anyway."""
 
     index: int = field(Int64, "0+")
     timeout_ms: int = field(Int32, "0+")
@@ -16,7 +16,7 @@ class AwaitAppliedRequest:
 
 @message(api_key=10009, kind="response", versions="0", flexible="0+")
 class AwaitAppliedResponse:
-    """``applied_index``: the last entry that the node has applied, below the one asked for if the time was over."""
+    """``applied_index``: the last entry that the node has applied. It is lower than requested after a timeout."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

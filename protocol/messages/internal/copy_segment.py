@@ -1,4 +1,4 @@
-"""CopySegment: a node sends another one a part of a sealed segment's files, which that one is to hold."""
+"""CopySegment: send part of a sealed segment's files to the node that will hold it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from walrusmq.protocol.schema import field, message
 class CopySegmentRequest:
     """The parts of each file come in order, the log's first. ``checksum`` is the CRC-32C of the data.
 
-    With ``is_complete`` no data comes any more: the files get their names.
+    ``is_complete`` ends the copy, and the files get their final names.
     """
 
     topic_id: bytes = field(Uuid, "0+")

@@ -1,7 +1,7 @@
-"""DescribeActivity: a node tells how far the partitions that it leads are, and the groups that it coordinates.
+"""DescribeActivity: a node reports the offsets of the partitions that it leads and the groups that it coordinates.
 
-Whoever watches the cluster asks every second, and there may be thousands of partitions. So their numbers stand in
-columns: lists of the same length, which are decoded at once.
+The overview polls every second, and there may be thousands of partitions. So their numbers are sent in columns: lists
+of the same length, which are decoded at once.
 """
 
 from __future__ import annotations
@@ -76,4 +76,4 @@ class DescribeActivityResponse:
     partitions: LedPartitions = field(LedPartitions, "0+")
     groups: list[GroupActivity] = field(Array(GroupActivity), "0+")
     groups_left_out: int = field(Int32, "0+")
-    """How many more groups the node has than one answer tells of."""
+    """How many groups didn't fit in the response."""

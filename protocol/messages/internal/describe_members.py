@@ -1,4 +1,4 @@
-"""DescribeMembers: the controller tells how far the members have the metadata log."""
+"""DescribeMembers: the controller reports each member's position in the metadata log."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ class DescribeMembersRequest:
 
 @struct
 class MemberState:
-    """A member: the index behind its last entry, when it was last heard, and whether it has all that is committed.
+    """A member: the index after its last entry, when it was last heard from, and whether it has caught up.
 
-    ``heard_ms_ago`` is -1 for one that this controller hasn't heard of.
+    ``heard_ms_ago`` is -1 for one that this controller hasn't heard from.
     """
 
     node_id: int = field(Int32, "0+")
@@ -29,7 +29,7 @@ class MemberState:
 
 @message(api_key=10010, kind="response", versions="0", flexible="0+")
 class DescribeMembersResponse:
-    """``log_end`` is the index behind the last committed entry. NOT_CONTROLLER: this node doesn't know that."""
+    """``log_end`` is the index after the last committed entry. NOT_CONTROLLER: this node doesn't know that."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

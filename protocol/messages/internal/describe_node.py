@@ -1,4 +1,4 @@
-"""DescribeNode: a node tells what only it knows of itself, and the controller whom it has heard when."""
+"""DescribeNode: a node reports its own status. The controller adds the time of each node's last heartbeat."""
 
 from __future__ import annotations
 

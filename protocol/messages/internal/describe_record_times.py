@@ -19,7 +19,7 @@ class DescribeRecordTimesRequest:
 
 @message(api_key=10020, kind="response", versions="0", flexible="0+")
 class DescribeRecordTimesResponse:
-    """The timestamps in ms since 1970, in the order of the request; -1 where the node can't tell."""
+    """The timestamps in ms since 1970, in the order of the request; -1 if the node can't tell."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -1,4 +1,4 @@
-"""EmptyNode: a node is asked to hand on all that it leads and holds, since it is to leave the cluster."""
+"""EmptyNode: ask a node that is leaving the cluster to hand over its partitions and segments."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10018, kind="request", versions="0", flexible="0+")
 class EmptyNodeRequest:
-    """It goes on for a while, and is to be asked again until nothing is left."""
+    """Each request keeps the handover going for a while. Repeat it until nothing is left."""
 
 
 @message(api_key=10018, kind="response", versions="0", flexible="0+")

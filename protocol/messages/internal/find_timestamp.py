@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10015, kind="request", versions="0", flexible="0+")
 class FindTimestampRequest:
-    """Asks for the first record at ``start_offset`` or behind it that has this ``timestamp`` (ms) or a later one."""
+    """Asks for the first record at or after ``start_offset`` that has this ``timestamp`` (ms) or a later one."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
@@ -19,7 +19,7 @@ class FindTimestampRequest:
 
 @message(api_key=10015, kind="response", versions="0", flexible="0+")
 class FindTimestampResponse:
-    """``offset`` is -1 where the segment has no such record."""
+    """``offset`` is -1 if the segment has no such record."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -1,4 +1,4 @@
-"""ForwardPropose: a command goes to the controller, who proposes it to the metadata log."""
+"""ForwardPropose: a command goes to the controller, which proposes it to the metadata log."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class ForwardProposeRequest:
 
 @message(api_key=10005, kind="response", versions="0", flexible="0+")
 class ForwardProposeResponse:
-    """Where the command stands in the log: what becomes of it shows there, to the node that asked as to all others.
+    """The command's position in the log. The sender learns the outcome by applying that entry.
 
     NOT_CONTROLLER: nothing was proposed, and ``controller_id`` is whom to ask, -1 if unknown. REQUEST_TIMED_OUT: the
     outcome is unknown.

@@ -1,4 +1,4 @@
-"""HandOverBatches: batches that waited for a rollover go to the partition's next leader, in their order."""
+"""HandOverBatches: batches that waited for a rollover go to the partition's next leader, in order."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class HandOverBatchesRequest:
 
 @struct
 class BatchOutcome:
-    """Where a batch was stored, or why nothing of it was."""
+    """Where a batch was stored, or why it wasn't."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
@@ -37,7 +37,7 @@ class BatchOutcome:
 
 @message(api_key=10013, kind="response", versions="0", flexible="0+")
 class HandOverBatchesResponse:
-    """One outcome a batch, in the order of the request. Stored means acknowledged as the topic's settings ask."""
+    """One outcome per batch, in request order. A stored batch is as durable as its topic requires."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

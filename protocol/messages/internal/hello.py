@@ -1,6 +1,6 @@
 """Hello: the first request on a connection between nodes, in which each says who it is.
 
-Version 0 is readable for ever: it is what tells two nodes that their versions don't meet.
+Version 0 stays readable forever, so that two nodes can detect that they are incompatible.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class HelloRequest:
     """The dialer presents itself, and says whom it wants to reach.
 
     ``node_id`` is -1 and ``cluster_id`` null for one that has none yet, ``expected_node_id`` -1 for anybody.
-    ``start_id`` is drawn at each start of the process; ``incarnation`` is 0 before the node has registered.
+    ``start_id`` is generated at each start of the process; ``incarnation`` is 0 before the node has registered.
     ``listen_host`` and ``listen_port`` say where others reach the dialer, if it knows.
     """
 
@@ -63,7 +63,7 @@ class HelloRequest:
 class HelloResponse:
     """The acceptor presents itself. ``needs_proof``: a HelloProof must follow before anything else.
 
-    ``version`` is the protocol version that both go on in; with an error only the range is meant to be read.
+    ``version`` is the negotiated protocol version. After an error, only the range is meaningful.
     """
 
     error_code: int = field(Int16, "0+")

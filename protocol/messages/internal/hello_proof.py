@@ -1,4 +1,4 @@
-"""HelloProof: both sides show that they know ``cluster.secret``, without telling it."""
+"""HelloProof: both sides show that they know ``cluster.secret``, without revealing it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class HelloProofRequest:
 
 @message(api_key=10001, kind="response", versions="0", flexible="0+")
 class HelloProofResponse:
-    """That of the acceptor; ``error_code`` is a HelloError, and ``proof`` empty with one."""
+    """The acceptor's proof. ``error_code`` is a HelloError, and ``proof`` is empty after an error."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -1,4 +1,4 @@
-"""JoinCluster: a node asks any node to be taken in, as a learner first."""
+"""JoinCluster: a node asks any member to admit it, at first as a learner."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ class JoinClusterRequest:
     """``node_id`` -1: hand one out. ``cluster_id`` null: the data folder is new.
 
     ``host`` and ``port`` are the node's ``internal.listen`` as others reach it, ``version`` is WalrusMQ's,
-    ``format_version`` that of its data folder, ``feature_level`` the highest that it knows. ``start_id`` tells a
-    repeated request from another node's.
+    ``format_version`` that of its data folder, ``feature_level`` the highest that it knows. ``start_id`` distinguishes
+    a repeated request from another node's.
     """
 
     node_id: int = field(Int32, "0+", default=-1)

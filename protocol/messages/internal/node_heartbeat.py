@@ -1,4 +1,4 @@
-"""NodeHeartbeat: a node tells the controller that it lives, and so keeps its session."""
+"""NodeHeartbeat: a node tells the controller that it is alive, and so keeps its session."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class NodeHeartbeatRequest:
 
 @message(api_key=10004, kind="response", versions="0", flexible="0+")
 class NodeHeartbeatResponse:
-    """Without an error the session lasts anew, counted from when the request was sent.
+    """Without an error the session is renewed, counted from when the request was sent.
 
     NOT_CONTROLLER comes with the controller's id where it is known (else -1), STALE_BROKER_EPOCH for an incarnation
     that has ended, BROKER_ID_NOT_REGISTERED for a node that the image doesn't know.

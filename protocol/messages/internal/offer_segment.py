@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10012, kind="request", versions="0", flexible="0+")
 class OfferSegmentRequest:
-    """``producers`` is what the partition remembers of idempotent producers at the segment's first offset."""
+    """``producers`` is the partition's idempotent producer state at the segment's first offset."""
 
     topic_id: bytes = field(Uuid, "0+")
     topic: str = field(String, "0+")

@@ -1,7 +1,7 @@
-"""RaftMessages: messages of Raft from one node to another, several in a frame.
+"""RaftMessages: Raft messages from one node to another, several in a frame.
 
-Who sent them and to whom the connection says. Each message is a struct that holds one of several; one of a kind that a
-node doesn't know is nothing to it, as if it had been lost.
+The connection determines the sender and receiver. Each message is a union of several types. A node ignores unknown
+types, as if the message had been lost.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class RaftAppendRequest:
 
 @struct
 class RaftAppendResponse:
-    """How far the follower's log is the leader's."""
+    """How far the follower's log matches the leader's."""
 
     is_success: bool = field(Bool, "0+")
     index: int = field(Int64, "0+")

@@ -19,8 +19,7 @@ class ReadSegmentRequest:
 
 @message(api_key=10014, kind="response", versions="0", flexible="0+")
 class ReadSegmentResponse:
-    """``next_offset`` is the first one behind the records. No records: the segment has nothing at
-    ``offset`` or behind it."""
+    """``next_offset`` follows the last record. The records are empty if there are none at or after ``offset``."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -1,4 +1,4 @@
-"""RemoveNode: a node passes on to the controller that some node is to leave the cluster for good."""
+"""RemoveNode: ask the controller to remove a node permanently."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class RemoveNodeRequest:
 class RemoveNodeResponse:
     """Without an error its registration is gone, and its vote will be.
 
-    NOT_CONTROLLER: nothing was done. REQUEST_TIMED_OUT: what became of it the log shows.
+    NOT_CONTROLLER: nothing was done. REQUEST_TIMED_OUT: the log will show the outcome.
     """
 
     error_code: int = field(Int16, "0+")

@@ -1,4 +1,4 @@
-"""RollOver: a node has the leader of a partition seal the open segment, because somebody asked for it."""
+"""RollOver: ask a partition's leader to seal its open segment."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ ANY_NODE = -1
 
 @message(api_key=10016, kind="request", versions="0", flexible="0+")
 class RollOverRequest:
-    """``next_leader`` is to lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason."""
+    """``next_leader`` should lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
