@@ -110,8 +110,7 @@ class FairThreads:
         self._idle_threads = self._threads = threads
         self._waiting: dict[Client, deque[tuple[Callable[[], Any], Callable[[Any], None]]]] = {}
         self._next: list[tuple[int, int, int, Client]] = []
-        """A heap of the clients that have work waiting and none being done: by what each has used, then by what its
-        address has, then by who came first."""
+        """A heap of clients with only queued work. It is ordered by their usage, their address's usage, and arrival."""
         self._places = itertools.count()
         self._used_s: defaultdict[Client | int, float] = defaultdict(float)
         """By client and by address, in this period."""

@@ -120,8 +120,11 @@ class Partition(PartitionLog):
         self.is_gone = False
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.on_full: Callable[[Partition, str], object] | None = None
-        """Called by each append that finds a threshold passed twice, with its name, until the segment is stopped; and
-        with `recovery` when a sync has failed."""
+        """Called when a rollover is urgent.
+
+        Each append that finds the segment at twice a threshold passes that threshold's name, until the segment is
+        stopped. A failed sync passes `recovery`.
+        """
         self.recovery: Recovery | None = None
         """What the start found and did; None for a partition that had no files."""
         self.sealed: SealedSegment | None = None

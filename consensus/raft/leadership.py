@@ -218,7 +218,10 @@ class Leadership:
         )  # fmt: skip
 
     def _send_beat(self, to: int, progress: Progress) -> None:
-        """A message that no follower refuses: about an entry that it is known to have, or the log's beginning."""
+        """Send a heartbeat that can't be refused.
+
+        It refers to an entry that the follower has, or to the log's start.
+        """
         prev_term = self._node.log.term_at(progress.match_index)
         if prev_term is None:
             self._send_append(to, progress, 0, 0)

@@ -375,7 +375,7 @@ class Card {
       command("Follow its records", `walrusmq consume ${name} --follow --last 10${option}`),
       command("Send one", `walrusmq produce ${name} hello${option}`),
       command("Show offsets and leaders", `walrusmq topics describe ${name}${option}`),
-      command("Have other nodes lead it", `walrusmq rollover ${name}${option}`))
+      command("Roll it over to other nodes", `walrusmq rollover ${name}${option}`))
     this.readRecords()
   }
 
