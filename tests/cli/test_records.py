@@ -220,3 +220,13 @@ def test_long_input_shows_its_progress_on_a_terminal(broker: Broker) -> None:
                 shown += chunk
     assert process.returncode == 0
     assert b"300 records" in shown
+
+
+def test_a_time_before_1970_means_the_beginning(run: Run) -> None:
+    run("produce", "ancient", "first")
+    assert (
+        run("consume", "ancient", "--since", "9999w")
+        == run("consume", "ancient", "--since", "1950-01-01")
+        == b"first\n"
+    )
+    assert main(["consume", "ancient", "--since", "999999999w"]) == 2
