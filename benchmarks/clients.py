@@ -1,7 +1,7 @@
 """Compare Python clients on the same work: ``python -m benchmarks.clients``.
 
-For each client, the table has records per second and the CPU time of a record in this process, with records of 100
-bytes. The CPU time counts all threads of the client. It is the better figure on a machine that does other work too.
+For each client, the table has records per second and the CPU time of a record in this process.
+The CPU time counts all threads of the client. It is the better figure on a machine that does other work too.
 """
 
 from __future__ import annotations
@@ -9,25 +9,38 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import gc
+import random
 import statistics
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from typing import NamedTuple
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer as ConfluentConsumer
 from confluent_kafka import Producer as ConfluentProducer
+from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.report import machine
 from benchmarks.target import Target, own_broker
-from walrusmq import Consumer, Producer
+from walrusmq import Consumer, Producer, TopicPartition
 
-VALUE = b"x" * 100
+VALUE_BYTES = 100
+KEYS = 1000
+MANY_TOPICS = 5000
 POLL_EVERY = 1000
 MAX_AT_ONCE = 10_000
 
-Work = Callable[[str, str, int], Awaitable["Stretch"]]
-"""Handles so many records of a topic. Gets the broker's address, the topic and the number."""
+
+class Load(NamedTuple):
+    """The topics that a client uses before the clock starts, and the records that are timed: topic, value, key."""
+
+    topics: list[str]
+    records: list[tuple[str, bytes, bytes | None]]
+
+
+Work = Callable[[str, Load], Awaitable["Stretch"]]
 
 
 class Stretch:
@@ -41,47 +54,54 @@ class Stretch:
         return self
 
 
-async def produce(bootstrap: str, topic: str, count: int) -> Stretch:
+async def produce(bootstrap: str, load: Load) -> Stretch:
     stretch = Stretch()
     async with Producer(bootstrap) as producer:
-        await producer.send(topic, VALUE)
+        for topic in load.topics:
+            await producer.enqueue(topic, b"first")
+        await producer.flush()
         stretch.begin()
-        for _ in range(count):
-            await producer.enqueue(topic, VALUE)
+        for topic, value, key in load.records:
+            await producer.enqueue(topic, value, key)
         await producer.flush()
         return stretch.end()
 
 
-async def produce_with_aiokafka(bootstrap: str, topic: str, count: int) -> Stretch:
+async def produce_with_aiokafka(bootstrap: str, load: Load) -> Stretch:
     stretch = Stretch()
     how = {"acks": "all", "enable_idempotence": True, "compression_type": "lz4", "max_batch_size": 512 << 10}
     async with AIOKafkaProducer(bootstrap_servers=bootstrap, **how) as producer:
-        await producer.send_and_wait(topic, VALUE)
+        await producer.send_and_wait(load.topics[0], b"first")
         stretch.begin()
-        for _ in range(count):
-            await producer.send(topic, VALUE)
+        for topic, value, key in load.records:
+            await producer.send(topic, value, key)
         await producer.flush()
         return stretch.end()
 
 
-async def produce_with_confluent(bootstrap: str, topic: str, count: int) -> Stretch:
-    how = {"enable.idempotence": True, "compression.type": "lz4", "queue.buffering.max.messages": 2 * count}
+async def produce_with_confluent(bootstrap: str, load: Load) -> Stretch:
+    how = {"enable.idempotence": True, "compression.type": "lz4", "queue.buffering.max.messages": 2 * len(load.records)}
     producer, stretch = ConfluentProducer({"bootstrap.servers": bootstrap, **how}), Stretch()
-    producer.produce(topic, VALUE)
+    for topic in load.topics:
+        producer.produce(topic, b"first")
     producer.flush()
     stretch.begin()
-    for number in range(count):
-        producer.produce(topic, VALUE)
-        if not number % POLL_EVERY:
-            producer.poll(0)
+    for start in range(0, len(load.records), POLL_EVERY):
+        for topic, value, key in load.records[start : start + POLL_EVERY]:
+            producer.produce(topic, value, key)
+        producer.poll(0)
     producer.flush()
     return stretch.end()
 
 
-async def consume(bootstrap: str, topic: str, count: int) -> Stretch:
+async def consume(bootstrap: str, load: Load) -> Stretch:
     stretch = Stretch()
-    async with Consumer(bootstrap, topic) as consumer:
+    async with Consumer(bootstrap, load.topics[0]) as consumer:
+        await consumer.assign(TopicPartition(topic, 0) for topic in load.topics)
+        await consumer.seek_to("latest")
+        await consumer.seek(TopicPartition(load.topics[0], 0), 0)
         await consumer.getone()
+        count = len(load.records)
         stretch.begin()
         async for records in consumer.batches():
             count -= len([record.value for record in records])
@@ -90,10 +110,11 @@ async def consume(bootstrap: str, topic: str, count: int) -> Stretch:
     raise AssertionError
 
 
-async def consume_with_aiokafka(bootstrap: str, topic: str, count: int) -> Stretch:
+async def consume_with_aiokafka(bootstrap: str, load: Load) -> Stretch:
     stretch = Stretch()
-    async with AIOKafkaConsumer(topic, bootstrap_servers=bootstrap, auto_offset_reset="earliest") as consumer:
+    async with AIOKafkaConsumer(*load.topics, bootstrap_servers=bootstrap, auto_offset_reset="earliest") as consumer:
         await consumer.getone()
+        count = len(load.records)
         stretch.begin()
         while count > 0:
             for records in (await consumer.getmany(timeout_ms=1000, max_records=MAX_AT_ONCE)).values():
@@ -101,15 +122,16 @@ async def consume_with_aiokafka(bootstrap: str, topic: str, count: int) -> Stret
         return stretch.end()
 
 
-async def consume_with_confluent(bootstrap: str, topic: str, count: int) -> Stretch:
+async def consume_with_confluent(bootstrap: str, load: Load) -> Stretch:
     stretch = Stretch()
-    consumer = ConfluentConsumer({"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
-    consumer.subscribe([topic])
+    count, group = len(load.records), f"benchmark-{time.time_ns()}"
+    consumer = ConfluentConsumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
+    consumer.subscribe(load.topics)
     while not consumer.consume(1, 10):
         pass
     stretch.begin()
     while count > 0:
-        count -= len([message.value() for message in consumer.consume(MAX_AT_ONCE, 1)])
+        count -= len([message.value() for message in consumer.consume(min(count, MAX_AT_ONCE), 1)])
     stretch.end()
     consumer.close()
     return stretch
@@ -134,17 +156,66 @@ def target(bootstrap: str | None) -> Iterator[Target]:
         yield own
 
 
+def text(size_bytes: int) -> bytes:
+    """Like a line of a log: some of it is new, and the rest repeats."""
+    return random.randbytes(10).hex().encode().ljust(size_bytes, b"x")
+
+
+def plan(kind: str, topics: list[str], count: int) -> dict[str, tuple[Work, Load]]:
+    """The rows of a table."""
+    first = topics[0]
+    if kind == "varied":
+        sizes = [random.randint(VALUE_BYTES // 2, VALUE_BYTES * 3 // 2) for _ in range(count)]
+        load = Load([first], [(first, text(size), b"key-%d" % random.randrange(KEYS)) for size in sizes])
+    else:
+        load = Load([first], [(first, text(VALUE_BYTES), None) for _ in range(count)])
+    if kind != "topics":
+        return {name: (work, load) for name, work in WORK.items()}
+    spread = Load(topics, [(topics[1 + at % (len(topics) - 1)], *each[1:]) for at, each in enumerate(load.records)])
+    return {
+        "produce, 1 topic": (produce, load),
+        f"produce to 1 of {len(topics):,} topics": (produce, Load(topics, load.records)),
+        "consume, 1 topic": (consume, load),
+        f"consume from 1 of {len(topics):,} topics": (consume, Load(topics, load.records)),
+        "produce to each topic in turn": (produce, spread),
+        "the same with confluent-kafka": (produce_with_confluent, spread),
+    }
+
+
+@contextlib.contextmanager
+def new_topics(broker: Target, count: int) -> Iterator[list[str]]:
+    with broker.topic() as first:
+        others = [f"{first}-{number}" for number in range(1, count)]
+        if others:
+            for made in broker.admin.create_topics([NewTopic(name, 1, 1) for name in others]).values():
+                made.result()
+        yield [first, *others]
+        if others:
+            for deleted in broker.admin.delete_topics(others).values():
+                deleted.result()
+
+
 def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.clients", description=__doc__)
+    parser.add_argument(
+        "kind",
+        nargs="?",
+        choices=["equal", "varied", "topics"],
+        default="equal",
+        help="values of 100 bytes; keys, and values of 50 to 150 bytes; or one topic against 5,000",
+    )
     parser.add_argument("--bootstrap", help="address of a broker that runs already")
     parser.add_argument("--records", type=int, default=300_000)
-    parser.add_argument("--runs", type=int, default=3, help="all clients take turns; the median counts (default 3)")
+    parser.add_argument("--runs", type=int, default=5, help="all clients take turns; the median counts (default 5)")
     options = parser.parse_args(arguments)
-    runs: dict[str, list[Stretch]] = {name: [] for name in WORK}
-    with target(options.bootstrap) as broker, broker.topic() as topic:
+    count = MANY_TOPICS if options.kind == "topics" else 1
+    with target(options.bootstrap) as broker, new_topics(broker, count) as topics:
+        rows = plan(options.kind, topics, options.records)
+        gc.freeze()  # no client should pay for collecting our input
+        runs: dict[str, list[Stretch]] = {name: [] for name in rows}
         for _ in range(options.runs):
-            for name, work in WORK.items():
-                runs[name].append(asyncio.run(work(broker.bootstrap, topic, options.records)))
+            for name, (work, load) in rows.items():
+                runs[name].append(asyncio.run(work(broker.bootstrap, load)))
     print(f"{machine()}, {time.strftime('%Y-%m-%d')}, median of {options.runs}\n")
     print("| work | records/s | CPU µs a record |\n|---|---|---|")
     for name, stretches in runs.items():

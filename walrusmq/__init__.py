@@ -8,10 +8,12 @@ if TYPE_CHECKING:
     from walrusmq.client import Admin as Admin
     from walrusmq.client import Consumer as Consumer
     from walrusmq.client import Producer as Producer
+    from walrusmq.client import Record as Record
+    from walrusmq.client import TopicPartition as TopicPartition
 
 __version__ = "0.1.0"
 
-_CLIENTS = ("Admin", "Consumer", "Producer")
+_CLIENTS = ("Admin", "Consumer", "Producer", "Record", "TopicPartition")
 
 
 def __getattr__(name: str) -> Any:

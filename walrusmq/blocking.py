@@ -7,6 +7,8 @@ event loop in a thread of its own. Ctrl-C interrupts every call.
 from __future__ import annotations
 
 import asyncio
+import contextvars
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -15,7 +17,11 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
-from walrusmq.client.records import Record
+from walrusmq.client.records import K, Record, V
+
+WIND_DOWN_S = 5.0
+"""For tasks that still run when a client stops. They have been cancelled, and usually end at once."""
+LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 
 
 class AsyncClient(Protocol):
@@ -30,6 +36,8 @@ class AsyncClient(Protocol):
 P = ParamSpec("P")
 R = TypeVar("R")
 C = TypeVar("C", bound=AsyncClient)
+AsyncProducer = client.Producer[Any, Any]
+AsyncConsumer = client.Consumer[Any, Any]
 
 
 class Blocking(Generic[C]):
@@ -39,6 +47,8 @@ class Blocking(Generic[C]):
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
+        if self._is_open():
+            return
         self._loop = asyncio.new_event_loop()
         name = f"walrusmq {type(self).__name__}"
         self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
@@ -51,7 +61,9 @@ class Blocking(Generic[C]):
 
     def close(self) -> None:
         """Finish, and disconnect."""
-        self.__exit__(None, None, None)
+        self.__exit__(*sys.exc_info())
+
+    stop = close
 
     def __enter__(self) -> Self:
         self.start()
@@ -60,6 +72,8 @@ class Blocking(Generic[C]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        if not self._is_open():
+            return
         try:
             self._run(self._client.__aexit__(kind, error, traceback))
         finally:
@@ -67,7 +81,7 @@ class Blocking(Generic[C]):
 
     def _run(self, work: Coroutine[Any, Any, R]) -> R:
         """Do something in the client's event loop, and wait for it."""
-        if not hasattr(self, "_loop") or self._loop.is_closed():
+        if not self._is_open():
             work.close()
             raise client.Closed("the client isn't open: use `with`, or call start()")
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
@@ -77,18 +91,39 @@ class Blocking(Generic[C]):
             future.cancel()
             raise
 
+    def _iterate(self, iterator: AsyncIterator[R]) -> Iterator[R]:
+        async def advance() -> tuple[R] | None:
+            async for each in iterator:
+                return (each,)
+            return None
+
+        while (found := self._run(advance())) is not None:
+            yield found[0]
+
+    def _is_open(self) -> bool:
+        return hasattr(self, "_loop") and not self._loop.is_closed()
+
     def _stop(self) -> None:
-        self._loop.call_soon_threadsafe(self._loop.stop)
+        async def wind_down() -> None:
+            """Let a call that Ctrl-C has interrupted close its connections."""
+            if others := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.wait(others, timeout=WIND_DOWN_S)
+            await self._loop.shutdown_asyncgens()
+            self._loop.stop()
+
+        asyncio.run_coroutine_threadsafe(wind_down(), self._loop)
         self._thread.join()
         self._loop.close()
 
 
 def made_like(make: Callable[P, C]) -> Callable[Concatenate[Blocking[C], P], None]:
-    """A constructor like the asyncio client's. Functions that it is given run in threads, so they may block."""
+    """A constructor like the asyncio client's. Listeners run in threads, so they may block."""
 
-    @wraps(make)
+    @wraps(make, updated=())
     def construct(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        kwargs.update({name: partial(asyncio.to_thread, it) for name, it in kwargs.items() if callable(it)})
+        kwargs.update(
+            {name: partial(asyncio.to_thread, it) for name, it in kwargs.items() if name in LISTENERS and callable(it)}
+        )
         self._client = make(*args, **kwargs)
 
     return construct
@@ -104,6 +139,30 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
     return call
 
 
+class DeliveryFuture(Future[client.RecordMetadata]):
+    """A delivery that threads can wait for. As with a delivery, `flush` raises only errors that nobody has seen."""
+
+    def __init__(self, delivery: client.Delivery) -> None:
+        super().__init__()
+        self.set_running_or_notify_cancel()
+        self._delivery = delivery
+        delivery.add_done_callback(self._finish)
+
+    def _finish(self, delivery: client.Delivery) -> None:
+        if delivery.batch.error is None:
+            self.set_result(delivery.result())
+        else:
+            self.set_exception(delivery.batch.error)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        super().exception(timeout)
+        return self._delivery.exception()
+
+    def result(self, timeout: float | None = None) -> client.RecordMetadata:
+        self.exception(timeout)
+        return super().result()
+
+
 def delivering(
     method: Callable[Concatenate[C, P], Coroutine[Any, Any, client.Delivery]],
 ) -> Callable[Concatenate[Blocking[C], P], Future[client.RecordMetadata]]:
@@ -111,19 +170,10 @@ def delivering(
 
     @wraps(method)
     def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> Future[client.RecordMetadata]:
-        delivered: Future[client.RecordMetadata] = Future()
+        async def work() -> DeliveryFuture:
+            return DeliveryFuture(await method(self._client, *args, **kwargs))
 
-        def pass_on(delivery: client.Delivery) -> None:
-            if (error := delivery.exception()) is not None:
-                delivered.set_exception(error)
-            else:
-                delivered.set_result(delivery.result())
-
-        async def work() -> None:
-            (await method(self._client, *args, **kwargs)).add_done_callback(pass_on)
-
-        self._run(work())
-        return delivered
+        return self._run(work())
 
     return call
 
@@ -141,26 +191,7 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
     return call
 
 
-def iterating(
-    method: Callable[Concatenate[C, P], AsyncIterator[R]],
-) -> Callable[Concatenate[Blocking[C], P], Iterator[R]]:
-    """A method that gives what the asyncio client gives, one by one."""
-
-    @wraps(method)
-    def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> Iterator[R]:
-        async def advance() -> tuple[R] | None:
-            async for each in iterator:
-                return (each,)
-            return None
-
-        iterator = method(self._client, *args, **kwargs)
-        while (found := self._run(advance())) is not None:
-            yield found[0]
-
-    return call
-
-
-class Producer(Blocking[client.Producer]):
+class Producer(Blocking[AsyncProducer]):
     """Sends records to topics. See `walrusmq.client.Producer`.
 
     >>> with Producer("localhost:9092") as producer:
@@ -170,13 +201,14 @@ class Producer(Blocking[client.Producer]):
     ('visits', 'visits')
     """
 
-    __init__ = made_like(client.Producer)  # pyright: ignore[reportAssignmentType]
-    send = waiting(client.Producer.send)
-    enqueue = delivering(client.Producer.enqueue)
-    flush = waiting(client.Producer.flush)
+    __init__ = made_like(AsyncProducer)  # pyright: ignore[reportAssignmentType]
+    send = waiting(AsyncProducer.send)
+    enqueue = delivering(AsyncProducer.enqueue)
+    send_and_wait = send
+    flush = waiting(AsyncProducer.flush)
 
 
-class Consumer(Blocking[client.Consumer]):
+class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     """Reads records from topics. See `walrusmq.client.Consumer`.
 
     >>> with Producer("localhost:9092") as producer, Consumer("localhost:9092", "guests") as consumer:
@@ -185,24 +217,47 @@ class Consumer(Blocking[client.Consumer]):
     [b'Ada']
     """
 
-    __init__ = made_like(client.Consumer)  # pyright: ignore[reportAssignmentType]
-    __iter__ = iterating(client.Consumer.__aiter__)
-    read = iterating(client.Consumer.read)
-    batches = iterating(client.Consumer.batches)
-    getone = waiting(client.Consumer.getone)
-    commit = waiting(client.Consumer.commit)
-    assign = waiting(client.Consumer.assign)
-    assignment = passing_on(client.Consumer.assignment)
-    seek = waiting(client.Consumer.seek)
-    seek_to = waiting(client.Consumer.seek_to)
-    position = passing_on(client.Consumer.position)
-    lag = waiting(client.Consumer.lag)
-    pause = passing_on(client.Consumer.pause)
-    resume = passing_on(client.Consumer.resume)
+    __init__ = made_like(AsyncConsumer)  # pyright: ignore[reportAssignmentType]
+    beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
+    end_offsets = waiting(AsyncConsumer.end_offsets)
+    seek_to_beginning = waiting(AsyncConsumer.seek_to_beginning)
+    seek_to_end = waiting(AsyncConsumer.seek_to_end)
+    committed = waiting(AsyncConsumer.committed)
+    commit = waiting(AsyncConsumer.commit)
+    assign = waiting(AsyncConsumer.assign)
+    assignment = passing_on(AsyncConsumer.assignment)
+    seek = waiting(AsyncConsumer.seek)
+    seek_to = waiting(AsyncConsumer.seek_to)
+    position = passing_on(AsyncConsumer.position)
+    lag = waiting(AsyncConsumer.lag)
+    pause = passing_on(AsyncConsumer.pause)
+    resume = passing_on(AsyncConsumer.resume)
+    paused = passing_on(AsyncConsumer.paused)
+
+    def __iter__(self) -> Iterator[Record[K, V]]:
+        return self._iterate(aiter(self._client))
+
+    def read(self, *, until: str) -> Iterator[Record[K, V]]:
+        """Read what is there now, and stop. ``until`` is ``"end"``."""
+        return self._iterate(self._client.read(until=until))
+
+    def batches(self, max_records: int | None = None) -> Iterator[list[Record[K, V]]]:
+        """Read many records at a time, each time from one partition."""
+        return self._iterate(self._client.batches(max_records))
+
+    def getone(self) -> Record[K, V]:
+        """The next record. Waits for one."""
+        return self._run(self._client.getone())
+
+    def getmany(
+        self, *, timeout_ms: float = 0, max_records: int | None = None
+    ) -> dict[client.TopicPartition, list[Record[K, V]]]:
+        """The next records of one partition. Empty if none come within ``timeout_ms``."""
+        return self._run(self._client.getmany(timeout_ms=timeout_ms, max_records=max_records))
 
     def process(
         self,
-        handle: Callable[[Record], object],
+        handle: Callable[[Record[K, V]], object],
         *,
         concurrency: int = 1,
         order: str = "key",
@@ -213,8 +268,10 @@ class Consumer(Blocking[client.Consumer]):
         """Call ``handle`` in threads, for up to ``concurrency`` records at the same time."""
         with ThreadPoolExecutor(concurrency) as threads:
 
-            async def in_thread(record: Record) -> None:
-                await asyncio.get_running_loop().run_in_executor(threads, handle, record)
+            async def in_thread(record: Record[K, V]) -> None:
+                await asyncio.get_running_loop().run_in_executor(
+                    threads, contextvars.copy_context().run, handle, record
+                )
 
             work = self._client.process(
                 in_thread, concurrency=concurrency, order=order, retries=retries, dead_letter=dead_letter, until=until

@@ -1,4 +1,4 @@
-"""Brokers for the clients: WalrusMQ, and Apache Kafka where it is at hand. Tests may be coroutines."""
+"""Brokers for the clients: one node, and with ``-m soak`` three nodes and Apache Kafka. Tests may be coroutines."""
 
 from __future__ import annotations
 
@@ -10,8 +10,11 @@ from uuid import uuid4
 import pytest
 from support.apache_kafka import running_kafka
 from support.broker_process import BrokerProcess
+from support.clusters import cluster
 
-TEST_LIMIT_S = 60
+ROTATION = {"log.roll.ms": 200, "max.segment.entries": 2000, "monitor.check.ms": 50, "log.retention.ms": -1}
+"""Most tests take less than a second, so a slower rotation would miss them."""
+TEST_LIMIT_S = 100
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -24,11 +27,13 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     return True
 
 
-@pytest.fixture(scope="module", params=["walrusmq", pytest.param("kafka", marks=pytest.mark.slow)])
+@pytest.fixture(
+    scope="module", params=["walrusmq", *(pytest.param(name, marks=pytest.mark.soak) for name in ("rotating", "kafka"))]
+)
 def bootstrap(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a broker that all tests of a module share."""
-    if request.param == "kafka":
-        yield request.getfixturevalue("kafka")
+    if request.param != "walrusmq":
+        yield request.getfixturevalue(request.param)
         return
     broker = BrokerProcess(tmp_path_factory.mktemp("broker")).start()
     yield broker.bootstrap
@@ -40,6 +45,13 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of a node of Apache Kafka, for all tests of a process."""
     with running_kafka(tmp_path_factory.mktemp("kafka")) as address:
         yield address
+
+
+@pytest.fixture(scope="session")
+def rotating(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Three nodes. Each partition that is written moves on to the next one, several times a second."""
+    with cluster(tmp_path_factory.mktemp("rotating"), 3, settings=ROTATION) as nodes:
+        yield nodes.bootstrap
 
 
 @pytest.fixture

@@ -64,9 +64,16 @@ async def test_offsets_of_a_group_are_set_and_deleted(bootstrap: str, topic: str
 async def test_any_request_can_be_sent_to_any_node(bootstrap: str, topic: str) -> None:
     async with Admin(bootstrap) as admin:
         await admin.create_topic(topic)
-        (node,) = (await admin.describe_cluster()).nodes
-        assert f"{node.host}:{node.port}" == bootstrap
+        node = (await admin.describe_cluster()).nodes[0]
+        assert f"{node.host}:{node.port}" in bootstrap.split(",")
         for where in ({}, {"node": node.node_id}, {"leader": (topic, 0)}, {"coordinator": "g"}):
             response = await admin.ask(ListGroupsRequest(), **where)
             assert response.error_code == 0
         assert (await admin.ask(MetadataRequest(topics=None), version=1)).cluster_id is None
+
+
+async def test_asking_for_offsets_creates_no_topic(bootstrap: str, topic: str) -> None:
+    async with Admin(bootstrap) as admin:
+        with pytest.raises(BrokerError, match="UNKNOWN_TOPIC"):
+            await admin.find_offsets(topic)
+        assert topic not in await admin.list_topics()

@@ -1,16 +1,19 @@
 from __future__ import annotations
 
 import inspect
-import os
 import signal
+import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 
 import pytest
+from support.clusters import eventually
 
 from walrusmq import blocking, client
 from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.testing import Broker
 
 ASYNCIO_ONLY = {"send_nowait"}
 
@@ -23,22 +26,47 @@ def test_each_method_has_its_twin(name: str) -> None:
     assert methods(getattr(client, name)) - ASYNCIO_ONLY == methods(getattr(blocking, name))
 
 
-def interrupted_after(seconds: float, call: Callable[[], object]) -> float:
-    """How long after Ctrl-C the call ended."""
-    timer = threading.Timer(seconds, os.kill, (os.getpid(), signal.SIGINT))
-    timer.start()
-    started = time.monotonic()
-    with pytest.raises(KeyboardInterrupt):
-        call()
-    return time.monotonic() - started - seconds
+@pytest.mark.parametrize("limit_s", [5, pytest.param(0.3, marks=pytest.mark.soak)])  # the second needs a quiet machine
+def test_ctrl_c_interrupts_calls_that_wait_for_a_broker_that_hangs(walrus: Broker, limit_s: float) -> None:
+    def interrupt(call: Callable[[], object]) -> None:
+        def press_when_it_waits() -> None:
+            main = threading.main_thread().ident
+            eventually(
+                lambda: (
+                    [each.name for each in traceback.extract_stack(sys._current_frames()[main], 2)]
+                    == ["result", "wait"]
+                )
+            )
+            pressed.append(time.monotonic())
+            signal.pthread_kill(main, signal.SIGINT)
 
+        pressed: list[float] = []
+        threading.Thread(target=press_when_it_waits).start()
+        with pytest.raises(KeyboardInterrupt):
+            call()
+        assert time.monotonic() - pressed[0] < limit_s
 
-def test_ctrl_c_interrupts_a_consumer_that_waits(bootstrap: str, topic: str) -> None:
-    with Consumer(bootstrap, topic) as consumer:
-        assert interrupted_after(0.2, consumer.getone) < 0.3
-        with Producer(bootstrap) as producer:
-            producer.send(topic, b"after")
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # background jobs ignore it
+    walrus.create_topic("t")
+    with Consumer(walrus.bootstrap_servers, "t") as consumer, Producer(walrus.bootstrap_servers) as producer:
+        walrus.pause()
+        delivery = producer.enqueue("other", b"x")
+        for call in (consumer.getone, producer.flush, producer.close):
+            interrupt(call)
+        assert isinstance(delivery.exception(0), client.Closed)
+        walrus.resume()
+        walrus.send("t", b"after")
         assert consumer.getone().value == b"after"
+    signal.signal(signal.SIGINT, before)
+
+
+def test_a_flush_raises_only_errors_that_nobody_has_seen(bootstrap: str) -> None:
+    with Producer(bootstrap, value_serializer=str) as producer:
+        assert isinstance(producer.enqueue("no/slashes", 1).exception(), client.BrokerError)
+        producer.flush()
+        producer.enqueue("no/slashes", 2)
+        with pytest.raises(client.BrokerError, match="INVALID_TOPIC"):
+            producer.flush()
 
 
 def test_handlers_and_listeners_may_block(bootstrap: str, topic: str) -> None:

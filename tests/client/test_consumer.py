@@ -2,8 +2,11 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from pathlib import Path
 
+import confluent_kafka
 import pytest
+from support.broker_process import BrokerProcess
 
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, Unreadable
 from walrusmq.protocol.records.compression import CodecMissing
@@ -154,3 +157,51 @@ async def test_a_topic_that_is_made_again_is_read_from_its_start(bootstrap: str,
         await fill(bootstrap, topic, 10)
         consumer.resume()
         assert (await consumer.getone()).offset == 0
+
+
+async def test_a_broker_without_codecs_passes_on_what_librdkafka_packed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "cramjam.py").write_text("raise ImportError('not installed')")
+    broker = BrokerProcess(tmp_path, environment={"PYTHONPATH": str(tmp_path)}).start()
+    codecs = ["gzip", "snappy", "lz4", "zstd"]
+    try:
+        await fill(broker.bootstrap, "t", 0)
+        for codec in codecs:
+            producer = confluent_kafka.Producer({"bootstrap.servers": broker.bootstrap, "compression.type": codec})
+            producer.list_topics("t", 30)
+            producer.produce("t", codec * 500)
+            assert producer.flush(30) == 0
+        async with Consumer(broker.bootstrap, "t", value_deserializer=bytes.decode) as consumer:
+            assert [record.value async for record in consumer.read(until="end")] == [each * 500 for each in codecs]
+            monkeypatch.setitem(sys.modules, "cramjam", None)
+            await consumer.seek(TopicPartition("t", 0), 3)
+            with pytest.raises(Unreadable, match=r"t-0 at offset 3: zstd needs .*\[codecs\]"):
+                await consumer.getone()
+    finally:
+        broker.kill()
+
+
+async def test_a_record_that_cannot_be_deserialized_is_never_skipped_by_itself(bootstrap: str, topic: str) -> None:
+    async with Producer(bootstrap, value_serializer=str) as producer:
+        for value in (1, None, "three", 4):
+            producer.send_nowait(topic, value)
+    where = TopicPartition(topic, 0)
+    async with Consumer(bootstrap, topic, group=topic, value_deserializer=int) as consumer:
+        assert [record.value for record in await anext(consumer.batches())] == [1, None]
+        for read in (consumer.getone, lambda: anext(aiter(consumer)), lambda: anext(consumer.read(until="end"))):
+            with pytest.raises(Unreadable, match="at offset 2: the deserializer raised ValueError"):
+                await read()
+        await consumer.commit()
+        assert await consumer.committed(where) == 2
+        await consumer.seek(where, 3)
+        assert [record.value for record in (await consumer.getmany(timeout_ms=30_000))[where]] == [4]
+        assert await consumer.getmany(timeout_ms=10) == {}
+
+
+async def test_reading_until_the_end_stops_when_its_partitions_are_taken_away(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 10)
+    async with Consumer(bootstrap, topic) as consumer:
+        async for record in consumer.read(until="end"):
+            assert record.offset == 0
+            await consumer.assign([])

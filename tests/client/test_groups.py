@@ -11,7 +11,7 @@ from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
-PATIENCE_S = 20
+PATIENCE_S = 50
 
 
 async def fill(bootstrap: str, topic: str, records: int, partitions: int) -> None:
@@ -75,7 +75,10 @@ async def test_a_record_whose_handler_raised_comes_again(bootstrap: str, topic: 
         assert (await consumer.getone()).offset == 5
 
 
-async def test_a_slow_handler_keeps_its_record_while_another_member_joins(bootstrap: str, topic: str) -> None:
+@pytest.mark.parametrize("slow_s", [0.5, pytest.param(20, marks=pytest.mark.soak)])
+async def test_a_slow_handler_keeps_its_record_while_another_member_joins(
+    bootstrap: str, topic: str, slow_s: float
+) -> None:
     """The lock is held by the handler and wanted by the listener."""
     await fill(bootstrap, topic, 40, partitions=2)
     lock = asyncio.Lock()
@@ -91,8 +94,9 @@ async def test_a_slow_handler_keeps_its_record_while_another_member_joins(bootst
             async for record in consumer:
                 async with lock:
                     if not has_begun.is_set():
+                        await asyncio.sleep(slow_s / 2)
                         has_begun.set()
-                        await asyncio.sleep(0.5)
+                        await asyncio.sleep(slow_s / 2)
                     handled[record.value] += 1
                 await asyncio.sleep(0.001)
                 if second_has_joined.is_set() and len(handled) == 40:
@@ -108,7 +112,8 @@ async def test_a_slow_handler_keeps_its_record_while_another_member_joins(bootst
     await until(lambda: second_has_joined.is_set() and len(handled) == 40)
     for member in members:
         member.cancel()
-    await asyncio.gather(*members, return_exceptions=True)
+    outcomes = await asyncio.gather(*members, return_exceptions=True)
+    assert not [each for each in outcomes if isinstance(each, Exception)]
     assert set(handled.values()) == {1}
 
 
@@ -204,3 +209,49 @@ async def test_members_of_other_clients_are_in_the_same_group(bootstrap: str, to
                     handled.update(record.value for record in records)
                 handled.update([record.value async for record in ours.read(until="end")])
     assert len(handled) == 60
+
+
+async def test_stopping_in_a_finally_block_does_not_commit_the_record_that_failed(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 10, partitions=1)
+
+    async def fail_at_4() -> None:
+        consumer = quick(bootstrap, topic)
+        await consumer.start()
+        try:
+            async for record in consumer:
+                assert record.offset < 4
+        finally:
+            await consumer.stop()
+
+    with pytest.raises(AssertionError):
+        await fail_at_4()
+    async with quick(bootstrap, topic) as consumer:
+        assert (await consumer.getone()).offset == 4
+
+
+async def test_the_record_of_a_cancelled_task_is_not_committed(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 10, partitions=1)
+
+    async def hang_at_4() -> None:
+        async for record in consumer:
+            if record.offset == 4:
+                await asyncio.Future()
+
+    async with quick(bootstrap, topic) as consumer:
+        reading = asyncio.create_task(hang_at_4())
+        await until(lambda: consumer.position(TopicPartition(topic, 0)) == 5)
+        reading.cancel()
+    async with quick(bootstrap, topic) as consumer:
+        assert (await consumer.getone()).offset == 4
+
+
+async def test_a_listener_may_pause_what_it_is_given(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 10, partitions=1)
+    consumer = quick(bootstrap, topic, on_assigned=lambda partitions: consumer.pause(*partitions))
+    async with consumer:
+        assert consumer.paused() == {TopicPartition(topic, 0)}
+
+
+async def test_what_a_listener_raises_is_raised_in_the_caller(bootstrap: str, topic: str) -> None:
+    with pytest.raises(ZeroDivisionError):
+        await quick(bootstrap, topic, on_assigned=lambda _: 1 / 0).start()

@@ -4,6 +4,7 @@ import asyncio
 from collections import defaultdict
 
 import pytest
+from support.waiting import until
 
 from walrusmq.client import Admin, Consumer, Producer, Record
 
@@ -40,20 +41,23 @@ async def test_records_are_handled_side_by_side_and_each_key_in_order(bootstrap:
 
 async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 20, keys=20)
-    calls = []
+    calls, failed = [], []
 
     async def handle(record: Record) -> None:
         calls.append(record.value)
         if record.value == b"7":
+            failed.append(record)
             raise ValueError("no sevens")
 
     async with Consumer(bootstrap, topic, group=topic) as consumer:
-        await consumer.process(handle, concurrency=4, retries=2, dead_letter=f"{topic}.dead", until="end")
-    assert (calls.count(b"7"), len(calls)) == (3, 22)
+        await consumer.process(handle, concurrency=4, retries=3, dead_letter=f"{topic}.dead", until="end")
+    assert (calls.count(b"7"), len(calls)) == (4, 23)
     async with Consumer(bootstrap, f"{topic}.dead") as consumer:
         (letter,) = [record async for record in consumer.read(until="end")]
     assert (letter.key, letter.value) == (b"7", b"7")
     assert letter.header("dead-letter-topic") == topic.encode()
+    assert letter.header("dead-letter-partition") == b"%d" % failed[0].partition
+    assert letter.header("dead-letter-offset") == b"%d" % failed[0].offset
     assert letter.header("dead-letter-error") == b"ValueError: no sevens"
     async with Admin(bootstrap) as admin:
         assert sum((await admin.group_offsets(topic)).values()) == 20
@@ -66,7 +70,8 @@ async def test_a_record_that_failed_is_not_skipped_by_later_successes(bootstrap:
 
     async def handle(record: Record) -> None:
         if record.value == b"5" and failing:
-            await asyncio.sleep(0.1)
+            await until(lambda: len(handled) > 20)
+            await consumer.commit()
             raise ValueError("not now")
         handled.add(record.value)
 

@@ -5,6 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
+import uvloop
 from support.broker_process import BrokerProcess
 
 from walrusmq.client import Admin, BrokerError, BufferFull, ClientError, Closed, Consumer, Producer, Record, sender
@@ -37,14 +38,19 @@ async def test_records_of_a_partition_keep_the_order_of_the_calls(bootstrap: str
     assert [int(record.value or b"") for record in await stored(bootstrap, topic)] == list(range(5000))
 
 
-async def test_a_full_buffer_makes_the_caller_wait(bootstrap: str, topic: str) -> None:
-    largest = 0
-    async with Producer(bootstrap, max_buffer_bytes=100_000, batch_bytes=20_000) as producer:
-        for number in range(20_000):
+@pytest.mark.slow
+async def test_a_million_records_pass_a_small_buffer_in_order(bootstrap: str, topic: str) -> None:
+    largest = seen = 0
+    async with Producer(bootstrap, max_buffer_bytes=500_000, linger_ms=10_000) as producer:
+        for number in range(1_000_000):
             await producer.enqueue(topic, b"%d" % number)
             largest = max(largest, producer._accumulator.size_bytes)
-    assert 50_000 < largest < 100_100
-    assert len(await stored(bootstrap, topic)) == 20_000
+    assert 500_000 <= largest < 500_100
+    async with Consumer(bootstrap, topic) as consumer:
+        async for record in consumer.read(until="end"):
+            assert record.value == b"%d" % seen
+            seen += 1
+    assert seen == 1_000_000
 
 
 async def test_send_nowait_says_that_the_buffer_is_full(bootstrap: str, topic: str) -> None:
@@ -137,3 +143,57 @@ async def test_a_producer_finds_new_partitions_by_itself(
         async with asyncio.timeout(10):
             while (await producer.send(topic, b"x")).partition == 0:
                 pass
+
+
+async def test_closing_raises_for_a_lost_record_that_nobody_waited_for(bootstrap: str) -> None:
+    with pytest.raises(BrokerError, match="INVALID_TOPIC"):
+        async with Producer(bootstrap) as producer:
+            await producer.enqueue("no/slashes", b"x")
+
+
+async def test_a_flush_ends_while_another_task_keeps_sending(bootstrap: str, topic: str) -> None:
+    async with Producer(bootstrap) as producer:
+        first = producer.send_nowait(topic, b"first")
+        flushing = asyncio.create_task(producer.flush())
+        while not flushing.done():
+            await producer.enqueue(topic, b"later")
+            await asyncio.sleep(0)
+        assert first.result().offset == 0
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"timestamp_ms": 1.5}, {"timestamp_ms": 2**70}, {"headers": {1: b""}}, {"key": 7}, {"topic": b"bytes"}]
+)
+async def test_a_wrong_record_is_refused_and_harms_no_other(bootstrap: str, topic: str, wrong: dict) -> None:
+    async with Producer(bootstrap) as producer:
+        good = producer.send_nowait(topic, b"good")
+        with pytest.raises((TypeError, ValueError)):
+            producer.send_nowait(**{"topic": topic, **wrong})
+        assert (await good).offset == 0
+
+
+async def test_records_without_a_key_stick_to_one_partition_for_each_batch(bootstrap: str, topic: str) -> None:
+    async with Admin(bootstrap) as admin, Producer(bootstrap, batch_bytes=1300) as producer:
+        await admin.create_topic(topic, partitions=3)
+        sent = await asyncio.gather(*[producer.send_nowait(topic, bytes(100)) for _ in range(1000)])
+    assert all(len({each.partition for each in sent[at : at + 10]}) == 1 for at in range(0, 1000, 10))
+    assert {each.partition for each in sent} == {0, 1, 2}
+
+
+async def test_a_crash_in_the_background_raises_in_the_caller(
+    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender.Sender, "_settle", lambda *_: 1 / 0)
+    async with Producer(bootstrap) as producer:
+        for _ in range(2):
+            with pytest.raises(ZeroDivisionError):
+                await producer.send(topic, b"x")
+
+
+def test_the_clients_work_with_uvloop(bootstrap: str, topic: str) -> None:
+    async def send_and_read() -> list[Record]:
+        async with Producer(bootstrap) as producer:
+            await producer.send(topic, b"x")
+        return await stored(bootstrap, topic)
+
+    assert [record.value for record in uvloop.run(send_and_read())] == [b"x"]

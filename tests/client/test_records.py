@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from walrusmq.client import encoding
 from walrusmq.client.decoding import decode_records
-from walrusmq.client.records import Record, Unsent, encode_batch
+from walrusmq.client.records import Record
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.batch import Record as PlainRecord
 from walrusmq.protocol.records.batch import decode_batch
@@ -25,11 +26,16 @@ runs = st.tuples(times, blobs, blobs, headers, st.integers(1, 80), st.sampled_fr
 """A record, how often it comes, and by how much each is later than the one before."""
 
 
+def encode_batch(records: list[tuple], *how: object) -> bytearray:
+    flat = [field for *fields, headers in records for field in (*fields, encoding.pack_headers(headers))]
+    return encoding.encode_batch(flat, *how)
+
+
 def decode(topic: str, partition: int, header: BatchHeader, body: bytes) -> list[Record]:
     return [record for records in decode_records(topic, partition, header, body) for record in records]
 
 
-def spread(chosen: list[tuple[int, bytes | None, bytes | None, tuple[()], int, int]]) -> list[Unsent]:
+def spread(chosen: list[tuple[int, bytes | None, bytes | None, tuple[()], int, int]]) -> list[tuple]:
     return [
         (time + number * step, key, value, extra)
         for time, key, value, extra, count, step in chosen
@@ -60,6 +66,17 @@ def test_compacted_batches_keep_their_offsets(chosen: list[tuple], gaps: list[in
         offset += gaps[index % len(gaps)] if index % 40 == 0 else 1
     header, body = unpack(encode_plainly(records))
     assert [each[2:] for each in decode("t", 0, header, body)] == records
+
+
+@pytest.mark.parametrize("usual", [(None, b"ab", ()), (b"k", b"", ()), (b"", b"x" * 200, (("h", b"1"),))])
+@pytest.mark.parametrize("odd", [(None, None, ()), (None, b"cd", ()), (b"j", b"", ()), (None, b"ab", (("h", None),))])
+def test_one_odd_record_in_a_run_of_equal_ones_survives(usual: tuple, odd: tuple) -> None:
+    for at in (0, 64, 150, 299):
+        records = [(START - number // 100, *(odd if number == at else usual)) for number in range(300)]
+        batch = encode_batch(records, Codec.NONE, -1, -1, -1)
+        expected = [(number, *record) for number, record in enumerate(records)]
+        assert decode_batch(batch).records == expected
+        assert [each[2:] for each in decode("t", 0, *unpack(batch))] == expected
 
 
 def test_a_batch_of_more_records_than_two_bytes_can_number() -> None:

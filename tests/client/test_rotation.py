@@ -24,7 +24,7 @@ async def test_records_stay_in_order_while_their_partition_travels(
     refresh = Cluster.refresh
 
     async def counted(self: Cluster, topics: object) -> dict[str, int]:
-        refreshes.append(topics)
+        refreshes.append(self)
         return await refresh(self, topics)
 
     monkeypatch.setattr(Cluster, "refresh", counted)
@@ -51,4 +51,4 @@ async def test_records_stay_in_order_while_their_partition_travels(
             assert await reading == list(range(RECORDS))
             (topic,) = await admin.describe_topics("t")
             assert topic.partitions[0].leader_epoch >= 3
-        assert len(refreshes) <= 5
+        assert refreshes.count(producer._cluster) == 0

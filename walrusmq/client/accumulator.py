@@ -7,15 +7,19 @@ batches grow by themselves while the broker is busy.
 from __future__ import annotations
 
 import random
-from asyncio import Future
+from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from walrusmq.client.batch import CLOSED, Batch, Delivery, PartitionQueue
 from walrusmq.client.partitioner import partition_for
-from walrusmq.client.records import Unsent
 
 MAX_SEQUENCE = 2**31 - 1
 """After this number comes 0."""
+MAX_FAILURES = 1000
+"""Failed batches that are remembered until the next flush."""
+
+Fields = tuple[int, bytes | None, bytes | None, bytes]
+"""Of one record: timestamp in ms, key, value, packed headers."""
 
 
 class TopicQueue:
@@ -30,24 +34,29 @@ class TopicQueue:
         """Where records without a key go, until it is on its way (KIP-480)."""
         self.waiting: Batch | None = None
         """What the deliveries of unplaced records belong to."""
-        self.unplaced: list[tuple[Delivery, Unsent, int | None, int]] = []
+        self.unplaced: list[tuple[Delivery, Fields, int | None, int]] = []
 
     def another_queue(self) -> PartitionQueue:
         """Choose by chance, rather a queue with nothing to do."""
-        choices = random.sample(self.partitions, min(2, len(self.partitions)))
+        if len(self.partitions) == 1:
+            return self.partitions[0]
+        choices = random.sample(self.partitions, 2)
         return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
 
 
 class Accumulator:
-    """All records that a producer holds. ``size_bytes`` is what they take, roughly."""
+    """All records that a producer holds. ``wake`` is called for each new batch, with whether a full one waits."""
 
     def __init__(
-        self, batch_bytes: int, timeout_s: float, new_answer: Callable[[], Future[None]], now: Callable[[], float]
+        self, batch_bytes: int, timeout_s: float, now: Callable[[], float], wake: Callable[[bool], None]
     ) -> None:
-        self.size_bytes = 0
-        self.has_full_batch = False
-        """Whether a batch has been filled since somebody last set this to False."""
-        self.ready: dict[PartitionQueue, None] = {}
+        self.allowance_bytes = 0
+        """Counts down with each record. While it is positive, the producer needn't check anything else."""
+        self._reserved_bytes = 0
+        """What is held, plus the allowance."""
+        self._failed: deque[Batch] = deque()
+        self._unfinished: set[Batch] = set()
+        self.ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         """Queues with something to send and nothing in flight, the longest waiting first."""
         self.unplaced: dict[str, float] = {}
         """Topics with records that wait until their partitions are known, and since when."""
@@ -55,31 +64,48 @@ class Accumulator:
         self._batch_bytes = batch_bytes
         self.timeout_s = timeout_s
         """How long a record may wait."""
-        self._new_answer = new_answer
         self._now = now
+        self._wake = wake
 
     @property
-    def is_empty(self) -> bool:
-        """Whether everything has been delivered, or has failed."""
-        return self.size_bytes == 0
+    def size_bytes(self) -> int:
+        """Roughly what the records take that are neither delivered nor failed."""
+        return self._reserved_bytes - self.allowance_bytes
 
-    def add(self, topic: str, partition: int | None, record: Unsent, size_bytes: int) -> Delivery:
+    def holds_records_from(self, time: float) -> bool:
+        """Whether a record that was taken by then may still be on its way."""
+        deadline = time + self.timeout_s
+        return any(batch.deadline <= deadline for batch in self._unfinished) or any(
+            since <= time for since in self.unplaced.values()
+        )
+
+    def allow(self, size_bytes: int) -> None:
+        """Set the allowance."""
+        self._reserved_bytes = self.size_bytes + size_bytes
+        self.allowance_bytes = size_bytes
+
+    def add(self, topic: str, partition: int | None, record: Fields, size_bytes: int) -> Delivery:
         """Take a record. This is the hot path of a producer."""
         try:
             queues = self._topics[topic]
         except KeyError:
+            if not isinstance(topic, str):
+                raise TypeError(f"the name of a topic is text, not {type(topic).__name__}") from None
             queues = self._topics[topic] = TopicQueue(topic)
-        key = record[1]
-        batch = queues.sticky if partition is None and key is None else None
-        if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
-            if not queues.partitions or (partition is not None and partition >= len(queues.partitions)):
+        self.allowance_bytes -= size_bytes
+        batch = queues.sticky if partition is None and record[1] is None else None
+        if batch is None or (grown_bytes := batch.size_bytes + size_bytes) > batch.limit_bytes:
+            if queues.waiting is not None or (partition or 0) >= len(queues.partitions):
                 return self._keep_unplaced(queues, partition, record, size_bytes)
-            batch = self._find_batch(queues, partition, key, size_bytes)
-        batch.size_bytes += size_bytes
-        self.size_bytes += size_bytes
+            batch = self._find_batch(queues, partition, record[1], size_bytes)
+            grown_bytes = batch.size_bytes + size_bytes
+        batch.size_bytes = grown_bytes
         records = batch.records
-        records.append(record)
-        return Delivery(batch, len(records) - 1)
+        delivery = Delivery()
+        delivery.batch = batch
+        delivery.at = len(records)
+        records += record
+        return delivery
 
     def _find_batch(self, queues: TopicQueue, partition: int | None, key: bytes | None, size_bytes: int) -> Batch:
         """The last batch of the partition where the record belongs, or a new one if it has no room."""
@@ -88,26 +114,30 @@ class Accumulator:
         elif key is not None:
             queue = queues.partitions[partition_for(key, len(queues.partitions))]
         else:
+            if queues.sticky is not None and queues.sticky.limit_bytes != CLOSED:
+                self._wake(True)
             queue = queues.another_queue()
         batch = queue.batches[-1] if queue.batches else None
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
-            self.has_full_batch = batch is not None
-            batch = Batch(queue, self._new_answer(), self._now() + self.timeout_s, max(self._batch_bytes, size_bytes))
+            self._wake(batch is not None)
+            batch = Batch(queue, self._now() + self.timeout_s, max(self._batch_bytes, size_bytes))
             queue.batches.append(batch)
+            self._unfinished.add(batch)
             if queue.in_flight is None:
                 self.ready[queue] = None
         if key is None and partition is None:
             queues.sticky = batch
         return batch
 
-    def _keep_unplaced(self, queues: TopicQueue, partition: int | None, record: Unsent, size_bytes: int) -> Delivery:
+    def _keep_unplaced(self, queues: TopicQueue, partition: int | None, record: Fields, size_bytes: int) -> Delivery:
         if queues.waiting is None:
-            nowhere = PartitionQueue(queues.name, -1)
-            queues.waiting = Batch(nowhere, self._new_answer(), self._now() + self.timeout_s, CLOSED)
-        delivery = Delivery(queues.waiting, 0)
+            queues.waiting = Batch(PartitionQueue(queues.name, -1), self._now() + self.timeout_s, CLOSED)
+            queues.sticky = None  # later records must not overtake this one
+            self.unplaced[queues.name] = self._now()
+            self._wake(True)
+        delivery = Delivery()
+        delivery.batch, delivery.at = queues.waiting, 0
         queues.unplaced.append((delivery, record, partition, size_bytes))
-        self.unplaced.setdefault(queues.name, self._now())
-        self.size_bytes += size_bytes
         return delivery
 
     def place(self, topic: str, partitions: int) -> None:
@@ -118,12 +148,14 @@ class Accumulator:
         for delivery, record, wanted, size_bytes in unplaced:
             if wanted is None or wanted < partitions:
                 placed = self.add(topic, wanted, record, size_bytes)
-                delivery.batch, delivery.index = placed.batch, placed.index
+                delivery.batch, delivery.at = placed.batch, placed.at
                 placed.batch.deadline = min(placed.batch.deadline, waiting.deadline)
             else:
-                delivery.batch = Batch(waiting.queue, self._new_answer(), 0, CLOSED)
-                delivery.batch.fail(IndexError(f"{topic} has no partition {wanted}, only {partitions} in all"))
-        waiting.answer.set_result(None)
+                delivery.batch = Batch(waiting.queue, 0, CLOSED)
+                self._give_up(
+                    delivery.batch, IndexError(f"{topic} has no partition {wanted}, only {partitions} in all")
+                )
+        waiting.finish()
 
     def grow(self, topic: str, partitions: int) -> None:
         """Use new partitions of a topic, too."""
@@ -134,12 +166,12 @@ class Accumulator:
         """The topics that records have been sent to."""
         return list(self._topics)
 
-    def _take_unplaced(self, queues: TopicQueue) -> tuple[list[tuple[Delivery, Unsent, int | None, int]], Batch]:
+    def _take_unplaced(self, queues: TopicQueue) -> tuple[list[tuple[Delivery, Fields, int | None, int]], Batch]:
         del self.unplaced[queues.name]
         unplaced, waiting = queues.unplaced, queues.waiting
         assert waiting is not None
         queues.unplaced, queues.waiting = [], None
-        self.size_bytes -= sum(size_bytes for _, _, _, size_bytes in unplaced)
+        self._reserved_bytes -= sum(size_bytes for _, _, _, size_bytes in unplaced)
         return unplaced, waiting
 
     def take(self, queue: PartitionQueue) -> Batch:
@@ -159,39 +191,52 @@ class Accumulator:
 
     def split(self, batch: Batch) -> None:
         """Send a batch that the broker found too large as two."""
-        batch.queue.batches.appendleft(batch.split_off(self._new_answer()))
+        rest = batch.split_off()
+        self._unfinished.add(rest)
+        batch.queue.batches.appendleft(rest)
         self.put_back(batch)
 
     def succeed(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
         """The broker has stored a batch."""
         queue = batch.queue
-        queue.sequence = (queue.sequence + len(batch.records)) & MAX_SEQUENCE
+        queue.sequence = (queue.sequence + batch.count) & MAX_SEQUENCE
         self._finish(batch)
         batch.succeed(base_offset, log_append_time)
 
     def fail(self, batch: Batch, error: Exception) -> None:
         """A batch wasn't stored."""
         self._finish(batch)
-        batch.fail(error)
+        self._give_up(batch, error)
 
     def fail_unplaced(self, topic: str, error: BaseException) -> None:
         """Fail the records of a topic whose partitions can't be found out."""
         _, waiting = self._take_unplaced(self._topics[topic])
-        waiting.fail(error)
+        self._give_up(waiting, error)
 
     def fail_all(self, error: BaseException) -> None:
         """Fail everything that is left."""
         for topic in list(self.unplaced):
             self.fail_unplaced(topic, error)
-        for queues in self._topics.values():
-            for queue in queues.partitions:
-                for batch in (*queue.batches, *([queue.in_flight] if queue.in_flight else ())):
-                    batch.fail(error)
+        while self._unfinished:
+            self._unfinished.pop().finish(error)
         self.ready.clear()
-        self.size_bytes = 0
+        self._reserved_bytes = self.allowance_bytes = 0
+
+    def take_unreported(self) -> BaseException | None:
+        """The first failure since the last call that the user hasn't looked at."""
+        failed, self._failed = self._failed, deque()
+        return next((batch.error for batch in failed if not batch.is_reported), None)
+
+    def _give_up(self, batch: Batch, error: BaseException) -> None:
+        batch.finish(error)
+        while self._failed and self._failed[0].is_reported:
+            self._failed.popleft()
+        if len(self._failed) < MAX_FAILURES:
+            self._failed.append(batch)
 
     def _finish(self, batch: Batch) -> None:
-        self.size_bytes -= batch.size_bytes
+        self._unfinished.remove(batch)
+        self._reserved_bytes -= batch.size_bytes
         queue = batch.queue
         queue.in_flight = None
         if queue.batches:

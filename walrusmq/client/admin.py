@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from walrusmq.client.cluster import Backoff, Cluster
+from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
 from walrusmq.client.errors import BrokerError, check
 from walrusmq.client.metadata import Node, TopicPartition
@@ -145,6 +145,8 @@ class Admin:
         """Disconnect."""
         await self._cluster.close()
 
+    stop = close
+
     async def __aenter__(self) -> Admin:
         await self.start()
         return self
@@ -154,6 +156,7 @@ class Admin:
     ) -> None:
         await self.close()
 
+    @bounded
     async def ask(
         self,
         request: Any,
@@ -171,8 +174,8 @@ class Admin:
         >>> from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
         >>> async with Admin("localhost:9092") as admin:
         ...     response = await admin.ask(DescribeClusterRequest())
-        >>> len(response.brokers)
-        1
+        >>> response.error_code
+        0
         """
         if leader is not None:
             node = await self._cluster.leader(*leader)
@@ -182,11 +185,13 @@ class Admin:
             return await self._cluster.ask(request, version=version)
         return await self._cluster.ask_node(node, request, version=version)
 
+    @bounded
     async def list_topics(self) -> list[str]:
         """The names of all topics but internal ones, in order."""
         response = await self._cluster.ask(MetadataRequest(topics=None))
         return sorted(each.name for each in response.topics if not each.is_internal)
 
+    @bounded
     async def describe_topics(self, *names: str) -> list[TopicDescription]:
         """Topics with their partitions and leaders: those with these names, in this order, or all but internal ones."""
         wanted = [MetadataRequestTopic(name=name) for name in names] or None
@@ -196,6 +201,7 @@ class Admin:
         found = {each.name: _topic(each) for each in response.topics if names or not each.is_internal}
         return [found[name] for name in names or sorted(found)]
 
+    @bounded
     async def create_topic(
         self,
         name: str,
@@ -215,12 +221,14 @@ class Admin:
         check(response.topics[0].error_code, f"creating topic {name}", response.topics[0].error_message)
         await self._wait_for_leaders(name, response.topics[0].num_partitions)
 
+    @bounded
     async def delete_topic(self, name: str) -> None:
         """Delete a topic with all its records."""
         topics = [DeleteTopicState(name=name)]
         response = await self._cluster.ask(DeleteTopicsRequest(topics=topics, timeout_ms=self._timeout_ms))
         check(response.responses[0].error_code, f"deleting topic {name}", response.responses[0].error_message)
 
+    @bounded
     async def add_partitions(self, name: str, total: int) -> None:
         """Raise the number of a topic's partitions to ``total``. Keys may go to other partitions from then on."""
         topic = CreatePartitionsTopic(name=name, count=total, assignments=None)
@@ -239,6 +247,7 @@ class Admin:
             problem = BrokerError(code or ErrorCode.LEADER_NOT_AVAILABLE, f"waiting for the leaders of {name}")
             await backoff.wait("waiting for leaders", problem)
 
+    @bounded
     async def describe_configs(self, topic: str) -> dict[str, Config]:
         """The settings of a topic, by their names."""
         resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=None)
@@ -250,6 +259,7 @@ class Admin:
             for each in result.configs
         }
 
+    @bounded
     async def alter_configs(self, topic: str, configs: Mapping[str, str | None]) -> None:
         """Change settings of a topic. None resets one to its default. Either all are changed or none."""
         changes = [
@@ -260,6 +270,7 @@ class Admin:
         response = await self._cluster.ask(IncrementalAlterConfigsRequest(resources=[resource]))
         check(response.responses[0].error_code, f"changing topic {topic}", response.responses[0].error_message)
 
+    @bounded
     async def find_offsets(
         self, topic: str, at: Moment = "latest", *, partitions: Iterable[int] | None = None
     ) -> dict[TopicPartition, int]:
@@ -268,10 +279,11 @@ class Admin:
         Ask for some ``partitions`` where the leaders of others are down.
         """
         if partitions is None:
-            partitions = range(len((await self._cluster.topic(topic)).leaders))
+            partitions = range(len((await self.describe_topics(topic))[0].partitions))
         timestamp = timestamp_of(at)
         return await find_offsets(self._cluster, {TopicPartition(topic, number): timestamp for number in partitions})
 
+    @bounded
     async def describe_segments(self, topic: str) -> list[Segment]:
         """Where the records of a topic are stored. Empty with Apache Kafka, which has nothing like it.
 
@@ -296,6 +308,7 @@ class Admin:
             if cursor is None:
                 return segments
 
+    @bounded
     async def list_groups(self) -> dict[str, str]:
         """All groups, with the state of each."""
         await self._cluster.refresh(())
@@ -305,6 +318,7 @@ class Admin:
             check(response.error_code, "listing groups")
         return {each.group_id: each.group_state for response in responses for each in response.groups}
 
+    @bounded
     async def describe_group(self, group: str) -> GroupDescription:
         """A group with its members. Raises BrokerError if there is no such group."""
         request = DescribeGroupsRequest(groups=[group])
@@ -319,10 +333,12 @@ class Admin:
         members = tuple(_member(each) for each in found.members)
         return GroupDescription(group, found.group_state, found.protocol_data, coordinator, members)
 
+    @bounded
     async def group_offsets(self, group: str) -> dict[TopicPartition, int]:
         """The committed offsets of a group: the next record that it will read of each partition."""
         return await fetch_committed(self._cluster, group, None)
 
+    @bounded
     async def reset_group(self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str) -> None:
         """Let a group without members go on at these offsets, or at a time in these topics.
 
@@ -339,6 +355,7 @@ class Admin:
             offsets = {each: offset for part in found for each, offset in part.items()}
         await commit(self._cluster, group, offsets)
 
+    @bounded
     async def delete_group(self, group: str) -> None:
         """Delete a group without members, with its committed offsets."""
         response = await self._cluster.ask_coordinator(
@@ -348,6 +365,7 @@ class Admin:
         )
         check(response.results[0].error_code, f"deleting group {group}", response.results[0].error_message)
 
+    @bounded
     async def describe_cluster(self) -> ClusterDescription:
         """The nodes, and where clients reach them."""
         await self._cluster.refresh(())

@@ -7,7 +7,8 @@ from collections import deque
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple
 
-from walrusmq.client.records import Unsent, encode_batch
+from walrusmq.client.encoding import FIELDS, Unsent, encode_batch
+from walrusmq.client.errors import ClientError
 from walrusmq.protocol.records.compression import Codec
 
 CLOSED = -1
@@ -35,53 +36,60 @@ class Delivery:
     False
     parcels True
 
-    It is as light as it can be, since there is one for each record. All records of a batch share a future.
+    It has the methods of a future, but is much cheaper to make. Cancelling a wait doesn't withdraw the record.
     """
 
-    __slots__ = ("batch", "index")
+    __slots__ = ("at", "batch")
 
-    def __init__(self, batch: Batch, index: int) -> None:
-        self.batch = batch
-        self.index = index
+    # The accumulator sets both. A constructor would add a quarter to the cost of a record.
+    batch: Batch
+    at: int
+    """Where the record's fields begin in the batch."""
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        while not self.done():  # the record may change to another batch
-            yield from asyncio.shield(self.batch.answer).__await__()
+        if not self.done():
+            woken = asyncio.get_running_loop().create_future()
+            self._when_done(lambda: woken.done() or woken.set_result(None))
+            yield from woken
         return self.result()
 
     def done(self) -> bool:
         """Whether the record has been stored, or has failed."""
-        return self._find_batch().answer.done()
+        return self._find_batch().is_done
 
     def result(self) -> RecordMetadata:
         """Where the record has been stored. Raises why it wasn't, and InvalidStateError while it is on its way."""
-        batch = self._find_batch()
-        batch.answer.result()
-        queue, offset = batch.queue, batch.base_offset
-        offset = offset + self.index if offset >= 0 else offset
-        return RecordMetadata(queue.topic, queue.partition, offset, batch.timestamps[self.index])
+        if (error := self.exception()) is not None:
+            raise error.with_traceback(None)  # thousands of records may share it
+        queue, offset = self.batch.queue, self.batch.base_offset
+        index = self.at // FIELDS
+        offset = offset + index if offset >= 0 else offset
+        return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[index])
 
     def exception(self) -> BaseException | None:
         """Why the record wasn't stored; None if it was. Raises InvalidStateError while it is on its way."""
-        return self._find_batch().answer.exception()
-
-    def _find_batch(self) -> Batch:
-        """The batch that has the record now. It may have been split."""
-        while self.batch.rest is not None and self.index >= self.batch.rest_from:
-            self.index -= self.batch.rest_from
-            self.batch = self.batch.rest
-        return self.batch
+        if not self.done():
+            raise asyncio.InvalidStateError("the record is still on its way: await the delivery")
+        self.batch.is_reported = True
+        return self.batch.error
 
     def add_done_callback(self, callback: Callable[[Delivery], object]) -> None:
         """Call ``callback`` with this delivery when it is done."""
+        loop = asyncio.get_running_loop()
+        self._when_done(lambda: loop.call_soon(callback, self))
 
-        def look(_: object) -> None:
-            if self.done():
-                callback(self)
-            else:
-                self.add_done_callback(callback)
+    def _when_done(self, call: Callable[[], object]) -> None:
+        if self.done():
+            call()
+        else:
+            self.batch.watchers.append(lambda: self._when_done(call))  # the record may move to another batch
 
-        self.batch.answer.add_done_callback(look)
+    def _find_batch(self) -> Batch:
+        """The batch that has the record now. It may have been split."""
+        while self.batch.rest is not None and self.at >= self.batch.rest_from:
+            self.at -= self.batch.rest_from
+            self.batch = self.batch.rest
+        return self.batch
 
 
 class Identity(NamedTuple):
@@ -116,40 +124,54 @@ class Batch:
     """Records for one partition."""
 
     __slots__ = (
-        "answer",
         "attempts",
         "base_offset",
         "deadline",
+        "error",
+        "is_done",
+        "is_reported",
         "limit_bytes",
         "may_be_stored",
         "packed",
+        "problem",
         "queue",
         "records",
         "rest",
         "rest_from",
         "size_bytes",
         "timestamps",
+        "watchers",
     )
 
-    def __init__(self, queue: PartitionQueue, answer: asyncio.Future[None], deadline: float, limit_bytes: int) -> None:
+    def __init__(self, queue: PartitionQueue, deadline: float, limit_bytes: int) -> None:
         self.queue = queue
-        self.answer = answer
-        """Done when the broker has the records, or when they have failed."""
+        self.is_done = False
+        self.error: BaseException | None = None
+        self.is_reported = False
+        """Whether the user has looked at the outcome."""
+        self.watchers: list[Callable[[], None]] = []
         self.deadline = deadline
         self.limit_bytes = limit_bytes
         """No record is added that would make it larger. CLOSED: none at all."""
         self.size_bytes = 0
-        self.records: list[Unsent] = []
+        self.records: Unsent = []
         self.rest: Batch | None = None
         """The batch that has the records from ``rest_from`` on, if this one has been split."""
         self.rest_from = 0
         self.attempts = 0
+        self.problem: ClientError | None = None
+        """Why the last attempt failed."""
         self.packed: bytearray | None = None
         self.may_be_stored = False
         """Whether an attempt ended without an answer, so that the broker may have the records."""
         self.base_offset = -1
         self.timestamps: list[int] = []
         """Once it is done. The records themselves needn't be kept."""
+
+    @property
+    def count(self) -> int:
+        """The number of records, until the batch is done."""
+        return len(self.records) // FIELDS
 
     def encode(self, codec: Codec) -> bytearray:
         """The bytes for the broker: the same each time, so that it knows them again. Raises CodecMissing."""
@@ -162,24 +184,21 @@ class Batch:
     def succeed(self, base_offset: int, log_append_time: int) -> None:
         """The records are stored. ``log_append_time`` is -1 if they keep their own timestamps."""
         self.base_offset = base_offset
-        if log_append_time < 0:
-            self.timestamps = [record[0] for record in self.records]
-        else:
-            self.timestamps = [log_append_time] * len(self.records)
-        self._forget_records()
-        if not self.answer.done():
-            self.answer.set_result(None)
+        self.timestamps = self.records[::FIELDS] if log_append_time < 0 else [log_append_time] * self.count
+        self.finish()
 
-    def fail(self, error: BaseException) -> None:
-        """The records weren't stored."""
-        self._forget_records()
-        if not self.answer.done():
-            self.answer.set_exception(error)
+    def finish(self, error: BaseException | None = None) -> None:
+        """Drop the records, and tell those who wait for them."""
+        self.is_done, self.error = True, error
+        self.records, self.packed, self.limit_bytes = [], None, CLOSED
+        for watcher in self.watchers:
+            watcher()
+        self.watchers.clear()
 
-    def split_off(self, answer: asyncio.Future[None]) -> Batch:
+    def split_off(self) -> Batch:
         """Move the second half of the records to a new batch."""
-        rest = Batch(self.queue, answer, self.deadline, CLOSED)
-        middle = len(self.records) // 2
+        rest = Batch(self.queue, self.deadline, CLOSED)
+        middle = self.count // 2 * FIELDS
         rest.records, self.records = self.records[middle:], self.records[:middle]
         rest.rest, rest.rest_from = self.rest, self.rest_from - middle
         self.rest, self.rest_from = rest, middle
@@ -187,6 +206,3 @@ class Batch:
         self.size_bytes -= rest.size_bytes
         self.packed = None
         return rest
-
-    def _forget_records(self) -> None:
-        self.records, self.packed = [], None

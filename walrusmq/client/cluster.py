@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable, Iterable
-from typing import Any
+from collections.abc import Callable, Coroutine, Iterable
+from functools import wraps
+from typing import Any, TypeVar, cast
 
 from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout
+from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive
 from walrusmq.client.metadata import Metadata, Node, Topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -18,6 +19,10 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 DEFAULT_PORT = 9092
 CONNECT_TIMEOUT_S = 4.0
 """For one address. A broker that is gone has to show within five seconds."""
+HEAD_START_S = 0.25
+"""For the first address, before the others are tried."""
+GRACE_S = 1.0
+"""A call is cut off this long after its timeout. Until then, an error that names the cause may still come."""
 MAX_TRIED_NODES = 3
 """At the start. If all of these are out of reach, the advertised addresses are wrong."""
 FIRST_BACKOFF_S = 0.02
@@ -28,6 +33,9 @@ GROUP_COORDINATOR = 0
 """The kind of coordinator in FindCoordinator."""
 
 log = logging.getLogger("walrusmq.client")
+
+R = TypeVar("R")
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
@@ -67,12 +75,31 @@ class Backoff:
         """What is left until the deadline."""
         return self._deadline - self._loop.time()
 
-    async def wait(self, what: str, problem: BaseException | None) -> None:
+    async def wait(self, what: str, problem: ClientError | None) -> None:
         """Wait before the next attempt. Raises ``problem``, or Timeout if there is none, when no time is left."""
-        if self.left_s <= self._next_s:
+        if self.left_s <= self._next_s or (isinstance(problem, ConnectError) and not problem.is_retriable):
             raise problem or Timeout(f"{what} took longer than {self._timeout_s:g} s")
         await asyncio.sleep(self._next_s)
         self._next_s = min(self._next_s * 2, LAST_BACKOFF_S)
+
+
+def bounded(method: Method) -> Method:
+    """Limit a client's method to ``request_timeout_ms`` as a whole, however many requests and retries it needs."""
+
+    @wraps(method)
+    async def call(client: Any, *args: Any, **kwargs: Any) -> Any:
+        timeout_s = client._cluster.request_timeout_s
+        limit = asyncio.timeout(timeout_s + GRACE_S)
+        try:
+            async with limit:
+                return await method(client, *args, **kwargs)
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        name = method.__name__.strip("_")
+        raise Timeout(f"{name} took longer than {timeout_s:g} s: check the brokers, or raise request_timeout_ms")
+
+    return cast("Method", call)
 
 
 class Cluster:
@@ -86,6 +113,7 @@ class Cluster:
         request_timeout_ms: int,
         ssl_context: ssl.SSLContext | None,
     ) -> None:
+        check_positive(request_timeout_ms=request_timeout_ms)
         self.metadata = Metadata()
         self.request_timeout_s = request_timeout_ms / 1000
         self._bootstrap = parse_addresses(bootstrap_servers)
@@ -93,6 +121,7 @@ class Cluster:
         self._ssl_context = ssl_context
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
+        self._search: asyncio.Task[Connection] | None = None
         self._coordinators: dict[str, int] = {}
         self._wanted: set[str] = set()
         self._next_refresh: asyncio.Task[dict[str, int]] | None = None
@@ -130,7 +159,7 @@ class Cluster:
     async def close(self) -> None:
         """Close all connections."""
         self._is_closed = True
-        tasks = [*self._opening.values(), *self._tasks]
+        tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -165,19 +194,19 @@ class Cluster:
             raise Closed("the client is closed")
         opening = self._opening.get(key)
         if opening is None:
-            opening = self._opening[key] = asyncio.create_task(self._open(key))
+            opening = self._opening[key] = self._share(self._open(key))
             opening.add_done_callback(lambda _: self._opening.pop(key, None))
-        return await asyncio.shield(opening)
+        return await self._join(opening)
 
     async def _open(self, key: tuple[int, str]) -> Connection:
         node = self.metadata.nodes.get(key[0])
         if node is None:
             raise ConnectError(ConnectError.OTHER, "", f"the cluster has no node {key[0]} at the moment")
         try:
-            self._connections[key] = await self._connect(node.host, node.port)
+            connection = await self._connect(node.host, node.port)
         except ConnectError as error:
             raise self._advertised(node, error) from None
-        return self._connections[key]
+        return self._keep_as(key, connection)
 
     def _advertised(self, node: Node, error: ConnectError) -> ConnectError:
         if (node.host, node.port) in self._bootstrap:
@@ -200,13 +229,50 @@ class Cluster:
                 return connection
         if self._is_closed:
             raise Closed("the client is closed")
+        if self._search is None or self._search.done():
+            self._search = self._share(self._connect_to_any())
+        return await self._join(self._search)
+
+    def _share(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
+        """Start work that several callers may wait for. Each of them gets its error, so it needn't be logged."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())
+        return task
+
+    async def _join(self, task: asyncio.Task[R]) -> R:
+        """Wait for shared work. It goes on if this caller is cancelled."""
+        await asyncio.wait([task])
+        if task.cancelled():
+            raise Closed("the client is closed")
+        return task.result()
+
+    async def _connect_to_any(self) -> Connection:
+        """Try the first address, and soon all others too: dead addresses must not add up their timeouts."""
         problems: list[ConnectError] = []
-        known = [(node.host, node.port) for node in self.metadata.nodes.values()]
-        for host, port in dict.fromkeys([*self._bootstrap, *known]):
+
+        async def attempt(host: str, port: int) -> Connection | None:
             try:
                 return self._keep(await self._connect(host, port), host, port)
             except ConnectError as error:
                 problems.append(error)
+                return None
+
+        known = [(node.host, node.port) for node in self.metadata.nodes.values()]
+        first, *others = dict.fromkeys([*self._bootstrap, *known])
+        attempts = {self._share(attempt(*first))}
+        while attempts:
+            done, attempts = await asyncio.wait(
+                attempts, timeout=HEAD_START_S if others else None, return_when=asyncio.FIRST_COMPLETED
+            )
+            for task in done:
+                if (connection := task.result()) is not None:
+                    for slower in attempts:
+                        slower.cancel()
+                    return connection
+            while others:
+                attempts.add(self._share(attempt(*others.pop(0))))
         if len(problems) == 1:
             raise problems[0]
         raise ConnectError(problems[0].reason, "", "no broker can be reached: " + "; ".join(map(str, problems)))
@@ -214,7 +280,9 @@ class Cluster:
     def _keep(self, connection: Connection, host: str, port: int) -> Connection:
         """Use a connection for the node that has this address, or until its node is known."""
         node_id = next((id for id, node in self.metadata.nodes.items() if (node.host, node.port) == (host, port)), None)
-        key = (UNKNOWN_NODE if node_id is None else node_id), ""
+        return self._keep_as((UNKNOWN_NODE if node_id is None else node_id, ""), connection)
+
+    def _keep_as(self, key: tuple[int, str], connection: Connection) -> Connection:
         other = self._connections.get(key)
         if other is not None and other.lost is None:  # somebody else was faster, and may wait for an answer there
             connection.close()
@@ -229,10 +297,8 @@ class Cluster:
         """
         self._wanted.update(topics)
         if self._next_refresh is None:
-            self._next_refresh = asyncio.create_task(self._ask_for_metadata())
-            self._tasks.add(self._next_refresh)
-            self._next_refresh.add_done_callback(self._tasks.discard)
-        return await asyncio.shield(self._next_refresh)
+            self._next_refresh = self._share(self._ask_for_metadata())
+        return await self._join(self._next_refresh)
 
     async def _ask_for_metadata(self) -> dict[str, int]:
         await asyncio.sleep(0)  # others may want something too

@@ -8,7 +8,7 @@ import ssl
 import struct
 from collections import deque
 from socket import gaierror
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from walrusmq.client.errors import ConnectError
 from walrusmq.protocol.codec import codec
@@ -24,7 +24,7 @@ MAX_ANSWER_BYTES = 256 << 20
 """No broker sends a larger frame. Whatever claims one isn't a broker."""
 RECEIVE_BUFFER_BYTES = 64 << 10
 """Answers up to this size share one buffer. A larger one gets its own, of exactly its size."""
-SILENCE_S = 4.0
+SILENCE_S = 3.0
 """After this time without a byte from a broker that owes an answer, there is a warning in the log."""
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have come."""
@@ -115,6 +115,9 @@ class Connection(asyncio.BufferedProtocol):
         self._frames = Frames()
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[Unanswered] = deque()
+        self._unwritten: deque[Unanswered] = deque()
+        """Requests that get no answer. They are done when the system has taken their bytes."""
+        self._is_congested = False
         self._correlation_id = 0
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
         self._watch: asyncio.TimerHandle | None = None
@@ -135,7 +138,9 @@ class Connection(asyncio.BufferedProtocol):
                 await connection._learn_versions(timeout_s)
         except TimeoutError:
             connection.close()
-            message = f"no answer within {timeout_s:g} s: the host is down, or a firewall drops the packets"
+            message = (
+                f"no answer within {timeout_s:g} s: check that the host is up, and that no firewall drops the packets"
+            )
             raise ConnectError(ConnectError.TIMEOUT, address, message) from None
         except OSError as error:
             raise _explained(error, address) from None
@@ -192,13 +197,16 @@ class Connection(asyncio.BufferedProtocol):
         codec(type(request), version).encode_parts(request, parts)
         parts[0] = _INT32.pack(sum(map(len, parts)))
         answer = self._loop.create_future()
-        if expects_answer:
+        self._transport.write(b"".join(parts))
+        if expects_answer or self._is_congested:
+            if not self._unanswered and not self._unwritten:
+                self._heard_at = self._loop.time()  # silence only counts while the broker owes something
             deadline = self._loop.time() + timeout_s
-            self._unanswered.append(Unanswered(correlation_id, answer, api_key, version, deadline))
+            waiting = self._unanswered if expects_answer else self._unwritten
+            waiting.append(Unanswered(correlation_id, answer, api_key, version, deadline))
             self._watch_until(deadline)
         else:
             answer.set_result(None)
-        self._transport.writelines(parts)
         return answer
 
     def close(self, why: ConnectError | None = None) -> None:
@@ -206,21 +214,21 @@ class Connection(asyncio.BufferedProtocol):
         if self.lost is None:
             self.lost = why or ConnectError(ConnectError.LOST, self.address, "the connection was closed")
         if self._transport is not None:
-            if why is None:
+            if why is None and not self._is_congested:
                 self._transport.close()
             else:
                 self._transport.abort()
         if self._watch is not None:
             self._watch.cancel()
-        while self._unanswered:
-            answer = self._unanswered.popleft().answer
+        while waiting := self._unanswered or self._unwritten:
+            answer = waiting.popleft().answer
             if not answer.done():
                 answer.set_exception(self.lost)
                 answer.exception()  # whoever waits gets it; if nobody does, asyncio needn't complain
 
     def _watch_until(self, deadline: float) -> None:
         """Check the deadlines then, or after SILENCE_S, whichever comes first."""
-        when = min(deadline, self._loop.time() + SILENCE_S)
+        when = min(deadline, (self._loop.time() if self._has_warned else self._heard_at) + SILENCE_S)
         if self._watch is None or when < self._watch.when():
             if self._watch is not None:
                 self._watch.cancel()
@@ -229,23 +237,33 @@ class Connection(asyncio.BufferedProtocol):
     def _check_deadlines(self) -> None:
         """Close the connection if a request is overdue. Warn if the broker is silent."""
         self._watch = None
-        if not self._unanswered:
+        first = min((*self._unanswered, *self._unwritten), key=lambda each: each.deadline, default=None)
+        if first is None:
             return
-        first = min(self._unanswered, key=lambda each: each.deadline)
         name = API_BY_KEY[first.api_key].name
         if first.deadline <= self._loop.time():
             message = f"no answer to {name} in time: the broker hangs, or the network is cut"
             self.close(ConnectError(ConnectError.TIMEOUT, self.address, message))
             return
         is_silent = self._loop.time() - self._heard_at >= SILENCE_S
-        if is_silent and not self._has_warned and first.api_key not in WAIT_FOR_OTHERS:
+        if is_silent and not self._has_warned:
             self._has_warned = True
-            log.warning("%s has been silent for %g s, and owes an answer to %s", self.address, SILENCE_S, name)
+            if first.api_key not in WAIT_FOR_OTHERS:
+                log.warning("%s has been silent for %g s, and owes an answer to %s", self.address, SILENCE_S, name)
         self._watch_until(first.deadline)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
+        self._transport = cast("asyncio.Transport", transport)  # uvloop's transports aren't subclasses
+        self._transport.set_write_buffer_limits(1, 0)
+
+    def pause_writing(self) -> None:
+        self._is_congested = True
+
+    def resume_writing(self) -> None:
+        self._is_congested = False
+        self._heard_at = self._loop.time()
+        while self._unwritten:
+            self._unwritten.popleft().answer.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._frames.room()
@@ -266,14 +284,17 @@ class Connection(asyncio.BufferedProtocol):
     def _take(self, frame: bytes | memoryview) -> None:
         if not self._unanswered:
             raise MalformedMessage("an answer that nobody asked for")
-        correlation_id, answer, api_key, version, _ = self._unanswered.popleft()
+        correlation_id, answer, api_key, version, _ = self._unanswered[
+            0
+        ]  # stays until it is clear that this answers it
         header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
         if header.correlation_id != correlation_id:
             raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {correlation_id}")
+        self._unanswered.popleft()
         if answer.done():  # whoever asked has been cancelled
             return
         if api_key == API_VERSIONS and _ERROR_CODE.unpack_from(frame, body_at)[0]:
-            message = "the broker is older than Kafka 2.4, which these clients need"
+            message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"
             answer.set_exception(ConnectError(ConnectError.VERSION, self.address, message))
             return
         try:

@@ -5,26 +5,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import Any
+from typing import Any, Generic, Self
 
-from walrusmq.client.cluster import Cluster
-from walrusmq.client.errors import BrokerError, Closed
+from walrusmq.client.cluster import Cluster, bounded
+from walrusmq.client.committed import fetch_committed
+from walrusmq.client.errors import BrokerError, Closed, Unreadable, check_positive
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.group import Group, Listener, Listeners
 from walrusmq.client.member import Member
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.metadata import Topic, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
-from walrusmq.client.positions import Position
-from walrusmq.client.processing import ORDERS, Handler, Processor
+from walrusmq.client.positions import USER, Position
+from walrusmq.client.processing import ORDERS, Processor
 from walrusmq.client.producer import Producer
 from walrusmq.client.reader import Reader
-from walrusmq.client.records import Record
+from walrusmq.client.records import K, Record, V
+from walrusmq.client.tracing import Tracer
 from walrusmq.protocol.error_codes import ErrorCode
 
 
-class Consumer:
+class Consumer(Generic[K, V]):
     """Reads records from topics, all partitions of each.
 
     >>> async with Producer("localhost:9092") as producer:
@@ -41,8 +44,10 @@ class Consumer:
     ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading begins at the earliest record, and
     a deleted one raises a BrokerError.
 
-    If the brokers go away, that is logged within five seconds, and reading goes on when they are back. With
-    ``unreachable_timeout_ms``, it raises a ConnectError after that time.
+    If the brokers go away, that is logged within five seconds, and reading goes on when they are back. If the outage
+    lasts for ``unreachable_timeout_ms``, the consumer raises its cause. With None, it never gives up.
+
+    ``key_deserializer`` and ``value_deserializer`` turn bytes into your own types. They aren't called for nulls.
 
     With ``group``, the members of the group share the partitions, and reading goes on where the group has stopped. What
     the loop has finished is committed every ``auto_commit_interval_ms``, when a partition moves to another member, and
@@ -56,6 +61,8 @@ class Consumer:
         *topics: str,
         group: str | None = None,
         group_instance_id: str | None = None,
+        key_deserializer: Callable[[bytes], K] | None = None,
+        value_deserializer: Callable[[bytes], V] | None = None,
         auto_offset_reset: Moment = "earliest",
         enable_auto_commit: bool = True,
         auto_commit_interval_ms: int = 5_000,
@@ -66,12 +73,23 @@ class Consumer:
         session_timeout_ms: int = 30_000,
         heartbeat_interval_ms: int = 1_000,
         rebalance_timeout_ms: int = 60_000,
-        unreachable_timeout_ms: int | None = None,
+        unreachable_timeout_ms: int | None = 300_000,
         request_timeout_ms: int = 10_000,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
+        tracer: Tracer | None = None,
     ) -> None:
+        check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
+        if not all(isinstance(name, str) for name in topics):
+            raise TypeError('name each topic on its own: Consumer("localhost:9092", "orders", "payments")')
+        if not isinstance(bootstrap_servers, str):
+            bootstrap_servers = list(bootstrap_servers)
         self._topics = topics
+        self._group_id = group
+        self._key_deserializer = key_deserializer
+        self._value_deserializer = value_deserializer
+        self._tracer = tracer
+        self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
         self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
         self._connecting: dict[str, Any] = {
             "bootstrap_servers": bootstrap_servers,
@@ -102,11 +120,14 @@ class Consumer:
 
     async def start(self) -> None:
         """Connect, join the group if there is one, and find out where to begin. Raises a ClientError."""
+        if self._reader is not None:
+            self._running()
+            return
         try:
             await self._cluster.start()
             fetcher = Fetcher(self._cluster, self._reset_to, self._unreachable_timeout_s)
             self._reader = Reader(self._cluster, fetcher, EARLIEST if self._reset_to is None else self._reset_to)
-            topics = await asyncio.gather(*(self._cluster.topic(name) for name in self._topics))
+            topics = await self._find_topics()
             if self._member is None:
                 await self.assign(TopicPartition(each.name, n) for each in topics for n in range(len(each.leaders)))
                 return
@@ -125,38 +146,45 @@ class Consumer:
             await self.close()
             raise
 
+    @bounded
+    async def _find_topics(self) -> list[Topic]:
+        await self._cluster.refresh(self._topics)
+        return [await self._cluster.topic(name) for name in self._topics]
+
     async def close(self) -> None:
-        """Commit what has been handled, leave the group, and disconnect."""
-        if self._reader is not None:
-            self._reader.handled()
-        await self._end()
+        """Commit what has been handled, leave the group, and disconnect.
 
-    async def _end(self) -> None:
-        if self._group is not None:
-            await self._group.leave()
-            self._group = None
-        if self._reader is not None:
-            await self._reader.fetcher.stop(Closed("the consumer is closed"))
-        await self._cluster.close()
+        In a ``finally`` block that an exception passes through, the last record doesn't count as handled.
+        """
+        await self.__aexit__(*sys.exc_info())
 
-    async def __aenter__(self) -> Consumer:
+    stop = close
+
+    async def __aenter__(self) -> Self:
         await self.start()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if error is None:
-            await self.close()
-        else:
-            await self._end()  # what was in hand hasn't been handled
+        if error is None and self._reader is not None:
+            self._reader.close()
+        group, self._group = self._group, None
+        try:
+            if group is not None:
+                await group.leave()
+        finally:
+            if self._reader is not None:
+                await self._reader.fetcher.stop(Closed("the consumer is closed"))
+            await self._cluster.close()
 
+    @bounded
     async def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Read exactly these partitions, without a group. New ones begin where ``auto_offset_reset`` says."""
         reader = self._running()
         if self._member is not None:
             raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
-        wanted, positions = set(partitions), reader.fetcher.positions
+        wanted, positions = {TopicPartition(*each) for each in partitions}, reader.fetcher.positions
         reader.drop(positions.keys() - wanted)
         await reader.begin(dict.fromkeys(wanted - positions.keys()))
 
@@ -164,40 +192,22 @@ class Consumer:
         """The partitions that this consumer reads."""
         return set(self._running().fetcher.positions)
 
-    def __aiter__(self) -> AsyncIterator[Record]:
-        return self._each()
+    def __aiter__(self) -> AsyncIterator[Record[K, V]]:
+        return self._each_presented(self._running().each())
 
-    async def read(self, *, until: str) -> AsyncIterator[Record]:
-        """Read what is there now, and stop. ``until`` is ``"end"``."""
+    def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
+        """Read what this consumer's partitions hold now, and stop. ``until`` is ``"end"``."""
+        return self._each_presented(self._until(until))
+
+    async def _until(self, until: str) -> AsyncIterator[Record]:
         if until != "end":
             raise ValueError(f'until is "end", not {until!r}')
         reader = self._running()
-        positions = [position for position in reader.fetcher.positions.values() if not position.is_paused]
-        ends = await find_offsets(self._cluster, {position.where: LATEST for position in positions})
+        ends = await self.end_offsets(self.assignment() - self.paused())
+        async for record in reader.each_before(ends):
+            yield record
 
-        def unfinished() -> list[Position]:
-            assigned = reader.fetcher.positions
-            return [
-                each
-                for each in positions
-                if assigned.get(each.where) is each
-                and (each.next_offset is None or each.next_offset < ends[each.where])
-            ]
-
-        while left := unfinished():
-            position = await self._running().poll(left)
-            if position is None:
-                continue
-            records = position.unpacked
-            position.hand = 1
-            while position.at < len(records) and records[position.at].offset < ends[position.where]:
-                position.at += 1
-                yield records[position.at - 1]
-                if position.unpacked is not records or position.is_paused:
-                    break
-        reader.handled()
-
-    async def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record]]:
+    async def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
         """Read many records at a time, each time from one partition. This is the fastest way to read.
 
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
@@ -206,34 +216,68 @@ class Consumer:
         ...         break
         1
         """
+        if max_records is not None:
+            check_positive(max_records=max_records)
         while True:
             position = await self._running().poll()
             if position is not None and (records := position.hand_out(max_records)):
-                yield records
+                yield self._presented(records)
 
-    async def getone(self) -> Record:
+    async def getone(self) -> Record[K, V]:
         """The next record. Waits for one."""
         while True:
             position = await self._running().poll()
             if position is not None and (records := position.hand_out(1)):
-                return records[0]
+                return self._presented(records)[0]
 
-    async def _each(self) -> AsyncIterator[Record]:
-        while True:
-            position = await self._running().poll()
-            if position is None:
-                continue
-            records = position.unpacked
-            position.hand = 1
-            while (at := position.at) < len(records):
-                position.at = at + 1
-                yield records[at]
-                if position.unpacked is not records or position.is_paused:  # sought or paused while we waited
-                    break
+    async def getmany(
+        self, *, timeout_ms: float = 0, max_records: int | None = None
+    ) -> dict[TopicPartition, list[Record[K, V]]]:
+        """The next records of one partition. Empty if none come within ``timeout_ms``."""
+        if max_records is not None:
+            check_positive(max_records=max_records)
+        reader = self._running()
+        deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
+        while await reader.has_records_by(deadline):
+            position = await reader.poll()
+            if position is not None and (records := position.hand_out(max_records)):
+                return {position.where: self._presented(records)}
+        return {}
+
+    def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
+        """What the user gets. A record that can't be deserialized stays next in line, and raises when it is first."""
+        if self._is_plain:
+            return records
+        presented: list[Record[K, V]] = []
+        for record in records:
+            try:
+                presented.append(self._deserialized(record))
+            except Unreadable:
+                self._position(TopicPartition(record.topic, record.partition)).take_back(len(records) - len(presented))
+                if not presented:
+                    raise
+                break
+        if self._tracer is not None:
+            self._tracer.receive(presented, self._group_id)
+        return presented
+
+    def _deserialized(self, record: Record[Any, Any]) -> Record[K, V]:
+        topic, partition, offset, timestamp, key, value, headers = record
+        try:
+            if key is not None and self._key_deserializer is not None:
+                key = self._key_deserializer(key)
+            if value is not None and self._value_deserializer is not None:
+                value = self._value_deserializer(value)
+        except Exception as error:
+            raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}") from error
+        return Record(topic, partition, offset, timestamp, key, value, headers)
+
+    def _each_presented(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+        return records if self._is_plain else (self._presented([record])[0] async for record in records)
 
     async def process(
         self,
-        handle: Handler,
+        handle: Callable[[Record[K, V]], Awaitable[object]],
         *,
         concurrency: int = 1,
         order: str = "key",
@@ -259,18 +303,26 @@ class Consumer:
         if order not in ORDERS or concurrency < 1 or retries < 0:
             raise ValueError(f"order is one of {', '.join(ORDERS)}; concurrency is at least 1, retries at least 0")
         reader = self._running()
+
+        async def handle_one(record: Record) -> None:
+            with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
+                await handle(self._deserialized(record))
+
         async with contextlib.AsyncExitStack() as stack:
             dead_letters = None
             if dead_letter is not None:
                 dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
-            records = self._each() if until is None else self.read(until=until)
-            processor = Processor(reader, handle, order=order, retries=retries, dead_letters=dead_letters)
+            records = self._running().each() if until is None else self._until(until)
+            processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
             await processor.run(records, concurrency)
 
     async def seek(self, where: TopicPartition, offset: int) -> None:
         """Go on at this offset in one partition."""
+        if not isinstance(offset, int) or offset < 0:
+            raise ValueError(f"an offset is a whole number from 0 on, not {offset!r}")
         self._running().fetcher.move(self._position(where), offset)
 
+    @bounded
     async def seek_to(self, moment: Moment, *partitions: TopicPartition) -> None:
         """Go on at ``"earliest"``, ``"latest"`` or a time, in these partitions or in all.
 
@@ -286,6 +338,32 @@ class Consumer:
         for position in positions:
             fetcher.move(position, found[position.where])
 
+    async def seek_to_beginning(self, *partitions: TopicPartition) -> None:
+        """The same as ``seek_to("earliest")``."""
+        await self.seek_to("earliest", *partitions)
+
+    async def seek_to_end(self, *partitions: TopicPartition) -> None:
+        """The same as ``seek_to("latest")``."""
+        await self.seek_to("latest", *partitions)
+
+    @bounded
+    async def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """The offset of the first record of each partition."""
+        return await find_offsets(self._cluster, dict.fromkeys(partitions, EARLIEST))
+
+    @bounded
+    async def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """The offset after the last record of each partition."""
+        return await find_offsets(self._cluster, dict.fromkeys(partitions, LATEST))
+
+    @bounded
+    async def committed(self, where: TopicPartition) -> int | None:
+        """The offset that the group has committed for a partition, if any."""
+        if self._group_id is None:
+            raise ValueError("only groups have committed offsets: pass `group`")
+        return (await fetch_committed(self._cluster, self._group_id, [where])).get(where)
+
+    @bounded
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
         """Commit these offsets, or all that the loop has got so far, the last record included.
 
@@ -302,7 +380,7 @@ class Consumer:
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
         if offsets is None:
-            offsets = {where: each.next_offset for where, each in positions.items() if each.next_offset is not None}
+            offsets = {where: each.committable for where, each in positions.items() if each.committable is not None}
         if lost := offsets.keys() - positions.keys():
             raise BrokerError(
                 ErrorCode.ILLEGAL_GENERATION, f"committing for {min(lost)}", "another member reads it now"
@@ -317,7 +395,7 @@ class Consumer:
     async def lag(self) -> dict[TopicPartition, int]:
         """How many offsets each partition has behind the position."""
         positions = self._running().fetcher.positions
-        ends = await find_offsets(self._cluster, dict.fromkeys(positions, LATEST))
+        ends = await self.end_offsets(positions)
         return {
             where: max(ends[where] - position.next_offset, 0)
             for where, position in positions.items()
@@ -326,18 +404,17 @@ class Consumer:
 
     def pause(self, *partitions: TopicPartition) -> None:
         """Hand out no more records of these partitions, or of all."""
-        self._set_paused(partitions, True)
+        for where in partitions or self.assignment():
+            self._running().fetcher.hold(self._position(where), USER)
 
     def resume(self, *partitions: TopicPartition) -> None:
         """Go on after `pause`."""
-        self._set_paused(partitions, False)
+        for where in partitions or self.assignment():
+            self._running().fetcher.release(self._position(where), USER)
 
-    def _set_paused(self, partitions: Iterable[TopicPartition], is_paused: bool) -> None:
-        fetcher = self._running().fetcher
-        for where in partitions or list(fetcher.positions):
-            position = self._position(where)
-            position.is_paused = is_paused
-            fetcher.look_at(position)
+    def paused(self) -> set[TopicPartition]:
+        """The partitions that `pause` has stopped."""
+        return {where for where, each in self._running().fetcher.positions.items() if USER in each.holds}
 
     def _position(self, where: TopicPartition) -> Position:
         position = self._running().fetcher.positions.get(where)

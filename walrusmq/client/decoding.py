@@ -7,30 +7,26 @@ are decoded all at once: in a run of records that are n bytes long, such a *colu
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import partial
+from functools import lru_cache
 from itertools import repeat
+from struct import Struct
+from typing import Any
 
+from walrusmq.client.encoding import FIRST_BYTES, LAST_BYTES, MIN_RUN, ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.header import BatchHeader
-from walrusmq.protocol.records.varints import read_varint, varint
+from walrusmq.protocol.records.varints import read_varint
 
-MIN_RUN = 16
-"""For fewer records it isn't worth it."""
 MAX_RUN = 512
 """More records at a time wouldn't stay in the processor's cache until they are read."""
 UNLIKE_RECORDS = 128
 """Decoded one by one before the next look for a run."""
-_ONE_BYTE_NUMBERS = 64
-_TWO_BYTE_NUMBERS = 8192
-"""Offsets in a batch from here on take two and three bytes."""
+MAX_LAYOUTS = 64
+"""Compiled formats for runs of keys or values that are kept."""
 
-_new_record = partial(tuple.__new__, Record)
-_TWO_BYTES = [varint(number) for number in range(_ONE_BYTE_NUMBERS, _TWO_BYTE_NUMBERS)]
-_LOW = bytes(each[0] for each in _TWO_BYTES)
-_HIGH = bytes(each[1] for each in _TWO_BYTES)
-_ONE_BYTE = bytes(range(0, 2 * _ONE_BYTE_NUMBERS, 2))
+_new_tuple: Any = tuple.__new__
 
 
 def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes) -> Iterator[list[Record]]:
@@ -66,46 +62,49 @@ def _decode_alike(
     value_length_at = key_at + max(key_bytes, 0)
     value_bytes, value_at = read_varint(body, value_length_at)
     last = start + stride - 1
-    if value_bytes < 0 or value_at + value_bytes != last or last >= len(body) or number >= _TWO_BYTE_NUMBERS:
+    if value_bytes < 0 or value_at + value_bytes != last or last >= len(body) or not 0 <= number < TWO_BYTE_NUMBERS:
         return none
     count = min(left, (len(body) - start) // stride)
     same = [*range(start, attributes_at), *range(key_length_at, key_at), *range(value_length_at, value_at), last]
     for at in same:
         column = body[at : at + stride * count : stride]
-        count -= len(column.lstrip(body[at : at + 1]))
+        if column != column[:1] * count:
+            count -= len(column.lstrip(column[:1]))
         if count < MIN_RUN:
             return none
     count = _consecutive(body, number_at, number, stride, count)
     timestamps = _timestamps(body, attributes_at + 1, number_at, stride, count, header.base_timestamp)
     if count < MIN_RUN or timestamps is None:
         return none
-    values = [body[at : at + value_bytes] for at in range(value_at, value_at + stride * count, stride)]
-    keys: Iterable[bytes | None] = repeat(None)
-    if key_bytes >= 0:
-        keys = [body[at : at + key_bytes] for at in range(key_at, key_at + stride * count, stride)]
+    values = _layout(value_bytes, stride, count).unpack_from(body, value_at)
+    keys = repeat(None) if key_bytes < 0 else _layout(key_bytes, stride, count).unpack_from(body, key_at)
     offsets = range(header.base_offset + number, header.base_offset + number + count)
-    columns = zip(repeat(topic), repeat(partition), offsets, timestamps, keys, values, repeat(()), strict=False)
-    return list(map(_new_record, columns)), start + stride * count
+    rows = zip(repeat(topic), repeat(partition), offsets, timestamps, keys, values, repeat(()), strict=False)
+    return list(map(_new_tuple, repeat(Record), rows)), start + stride * count
+
+
+@lru_cache(MAX_LAYOUTS)
+def _layout(size: int, stride: int, count: int) -> Struct:
+    """Cuts out ``count`` strings of one size, which begin ``stride`` bytes apart."""
+    return Struct(f"{size}s{stride - size}x" * (count - 1) + f"{size}s")
 
 
 def _consecutive(body: bytes, at: int, number: int, stride: int, count: int) -> int:
     """How many records have the numbers from ``number`` on without a gap; 0 if not all of those that could."""
-    if number < _ONE_BYTE_NUMBERS:
-        count = min(count, _ONE_BYTE_NUMBERS - number)
-        return count if body[at : at + stride * count : stride] == _ONE_BYTE[number : number + count] else 0
-    count = min(count, _TWO_BYTE_NUMBERS - number)
-    expected = slice(number - _ONE_BYTE_NUMBERS, number - _ONE_BYTE_NUMBERS + count)
-    low, high = body[at : at + stride * count : stride], body[at + 1 : at + 1 + stride * count : stride]
-    return count if low == _LOW[expected] and high == _HIGH[expected] else 0
+    limit, last_at = (ONE_BYTE_NUMBERS, at) if number < ONE_BYTE_NUMBERS else (TWO_BYTE_NUMBERS, at + 1)
+    count = min(count, limit - number)
+    first, last = body[at : at + stride * count : stride], body[last_at : last_at + stride * count : stride]
+    return count if (first, last) == (FIRST_BYTES[number : number + count], LAST_BYTES[number : number + count]) else 0
 
 
 def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base: int) -> Iterable[int] | None:
     """The timestamps of the records, whose deltas begin at ``start`` in the first one. None if they don't fit."""
     columns = [body[at : at + stride * count : stride] for at in range(start, end)]
-    if all(not column.strip(column[:1]) for column in columns):
+    if all(column == column[:1] * count for column in columns):
         return repeat(base + read_varint(body, start)[0])
-    if len(columns) == 1 and max(columns[0]) < 128:
-        return [base + ((each >> 1) ^ -(each & 1)) for each in columns[0]]
+    if len(columns) == 1 and columns[0].isascii():
+        times = {each: base + ((each >> 1) ^ -(each & 1)) for each in set(columns[0])}
+        return map(times.__getitem__, columns[0])
     if len(columns) == 2 and min(columns[0]) >= 128 > max(columns[1]):
         pairs = zip(columns[0], columns[1], strict=True)
         return [base + (((low & 127 | high << 7) >> 1) ^ -(low & 1)) for low, high in pairs]

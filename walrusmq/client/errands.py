@@ -18,15 +18,22 @@ class Errands:
     """Runs errands beside each other, so that a node that is gone holds up no others.
 
     After each, ``then`` is called: it looks whether something is still lacking, and runs the errand again. An error
-    that isn't a ClientError is a fault in the client, and goes to ``fail``.
+    that isn't a ClientError is a fault in the client, and goes to ``fail``. All others go to ``note``.
     """
 
-    def __init__(self, whose: str, then: Callable[[], None], fail: Callable[[BaseException], None]) -> None:
+    def __init__(
+        self,
+        whose: str,
+        then: Callable[[], None],
+        fail: Callable[[BaseException], None],
+        note: Callable[[ClientError], None] | None = None,
+    ) -> None:
         self.problems: dict[int, ClientError] = {}
         """Why an errand failed, until it succeeds. The latest is the last."""
         self._whose = whose
         self._then = then
         self._fail = fail
+        self._note = note
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def run(self, errand: int, work: Callable[[], Awaitable[object]]) -> None:
@@ -44,6 +51,8 @@ class Errands:
                 log.warning("the %s has to wait: %s", self._whose, error)
             self.problems.pop(errand, None)
             self.problems[errand] = error
+            if self._note is not None:
+                self._note(error)
             await asyncio.sleep(PAUSE_S)
         except Exception as error:
             log.exception("the %s has failed", self._whose)

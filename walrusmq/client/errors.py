@@ -80,9 +80,9 @@ class Closed(ClientError):
 
 
 class Unreadable(ClientError):
-    """A batch of records can't be read: it is damaged, or its compression needs a package that isn't installed.
+    """A record can't be read: its batch is damaged, its codec isn't installed, or a deserializer raised.
 
-    ``topic``, ``partition`` and ``offset`` say where it is. Go on behind it with `Consumer.seek`.
+    ``topic``, ``partition`` and ``offset`` say where it is. Skip it with `Consumer.seek`.
     """
 
     def __init__(self, topic: str, partition: int, offset: int, message: str) -> None:
@@ -108,3 +108,10 @@ def check(code: int, what: str, message: str | None = None) -> None:
     """Raise a BrokerError unless ``code`` is 0. ``what`` names the thing that was refused."""
     if code:
         raise BrokerError(code, what, message)
+
+
+def check_positive(**settings: int) -> None:
+    """Raise a ValueError that names the first of these settings that isn't above 0."""
+    for name, value in settings.items():
+        if value <= 0:
+            raise ValueError(f"{name} must be above 0, not {value}")

@@ -49,6 +49,7 @@ class FetchSession:
     def __init__(self, metadata: Metadata) -> None:
         self.is_asking = False
         """Whether a request is on its way."""
+        self.has_answered = False
         self._left_out: set[Position] = set()
         """Not read now, as enough of their records wait to be handled."""
         self._metadata = metadata

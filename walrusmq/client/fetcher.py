@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
+from functools import partial
 
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errands import Errands, guarded
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
-from walrusmq.client.fetch_session import FetchSession
+from walrusmq.client.fetch_session import MAX_WAIT_MS, FetchSession
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets import find_some_offsets
 from walrusmq.client.positions import Position
@@ -20,8 +22,6 @@ OFFSETS = -2
 """Errands besides connecting to a node, which has the node's id."""
 FETCHING = "fetch"
 """These requests wait at the broker, so they have a connection to each leader of their own."""
-ANSWER_TIMEOUT_S = 4.5
-"""A broker that doesn't answer a fetch by then is gone: this has to show within five seconds."""
 MAX_BUFFERED_BYTES = 64 << 20
 """Nothing is fetched while so much hasn't been read."""
 BEFORE_ASKING_S = 0.02
@@ -35,36 +35,46 @@ class Fetcher:
 
     def __init__(self, cluster: Cluster, reset_to: int | None, unreachable_timeout_s: float | None = None) -> None:
         self.positions: dict[TopicPartition, Position] = {}
-        self.readable: dict[Position, None] = {}
-        """Those with records to hand out. They take turns."""
+        self.readable: OrderedDict[Position, int] = OrderedDict()
+        """Those with records to hand out, and the bytes that they hold. They take turns."""
         self.failure: BaseException | None = None
         """What ended the fetcher."""
         self._cluster = cluster
         self._reset_to = reset_to
         self._unreachable_timeout_s = unreachable_timeout_s
         self._loop = asyncio.get_running_loop()
-        self._answered_at = self._loop.time()
+        self._outages: dict[str, tuple[asyncio.TimerHandle, ClientError]] = {}
+        self._buffered_bytes = 0
+        """The sum over all readable positions, kept up to date so that a turn needn't visit them."""
         self._sessions: dict[int, FetchSession] = {}
         self._session_of: dict[Position, FetchSession] = {}
         self._changed: dict[Position, None] = {}
-        self._errands = Errands("consumer", self._soon, self.end)
+        self._errands = Errands("consumer", self._soon, self.end, partial(self.note_outage, FETCHING))
         self._next_turn: asyncio.Handle | None = None
         self._safe_turn = guarded(self._turn, "consumer", self.end)
         self._change = asyncio.Event()
 
-    def add(self, where: TopicPartition, offset: int, *, is_paused: bool = False) -> None:
+    def add(self, where: TopicPartition, offset: int) -> Position:
         """Read a partition from this offset on."""
         position = self.positions[where] = Position(where)
-        position.is_paused = is_paused
         self.move(position, offset)
+        return position
+
+    def hold(self, position: Position, who: str) -> None:
+        """Pause a partition."""
+        position.holds.add(who)
+        self.look_at(position)
+
+    def release(self, position: Position, who: str) -> None:
+        """Lift a pause."""
+        position.holds.discard(who)
+        self.look_at(position)
 
     def remove(self, where: TopicPartition) -> None:
         """Read a partition no more."""
         position = self.positions.pop(where)
         position.move(None)
-        self.readable.pop(position, None)
-        self._changed[position] = None
-        self._soon()
+        self.look_at(position)
 
     def move(self, position: Position, offset: int | None) -> None:
         """Go on at another offset. None: where ``auto_offset_reset`` says."""
@@ -73,9 +83,10 @@ class Fetcher:
 
     def look_at(self, position: Position) -> None:
         """Something about a position has changed: fetch what it needs now. It goes to the end of the line."""
-        self.readable.pop(position, None)
+        self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
-            self.readable[position] = None
+            self.readable[position] = position.buffered_bytes
+            self._buffered_bytes += position.buffered_bytes
         self._changed[position] = None
         self._soon()
 
@@ -93,15 +104,18 @@ class Fetcher:
         self.failure = why
         if self._next_turn is not None:
             self._next_turn.cancel()
+        for timer, _ in self._outages.values():
+            timer.cancel()
         self._errands.cancel()
-        self._notify()
+        self.notify()
 
     async def stop(self, why: BaseException) -> None:
         """End, and wait until nothing runs any more."""
         self.end(why)
         await self._errands.stopped()
 
-    def _notify(self) -> None:
+    def notify(self) -> None:
+        """Wake those who wait for a change."""
         self._change.set()
         self._change.clear()  # those that wait go on, later ones wait for the next change
 
@@ -112,22 +126,28 @@ class Fetcher:
     def _turn(self) -> None:
         """Look at what has changed, and have a request waiting at each leader."""
         self._next_turn = None
-        self._check_reachable()
         changed, self._changed = self._changed, {}
         for position in changed:
             if not self._place(position):
                 self._changed[position] = None
-        if sum(position.buffered_bytes for position in self.readable) < MAX_BUFFERED_BYTES:
+        if self._buffered_bytes < MAX_BUFFERED_BYTES:
             for node_id, session in self._sessions.items():
                 if session and not session.is_asking:
                     self._ask(node_id, session)
+        if not self._changed and all(session.has_answered for session in self._sessions.values() if session):
+            self.note_outage(FETCHING, None)
+        self.notify()
 
-    def _check_reachable(self) -> None:
-        """Give up if no broker has answered for as long as the user is willing to wait."""
-        if self._unreachable_timeout_s is None or not self._errands.problems:
-            return
-        if self._loop.time() - self._answered_at > self._unreachable_timeout_s:
-            self.end([*self._errands.problems.values()][-1])
+    def note_outage(self, what: str, problem: ClientError | None) -> None:
+        """Something that the consumer needs has failed, or works again (None). A long outage is fatal."""
+        if problem is None:
+            if what in self._outages:
+                self._outages.pop(what)[0].cancel()
+        elif what in self._outages:
+            self._outages[what] = self._outages[what][0], problem
+        elif self._unreachable_timeout_s is not None and self.failure is None:
+            timer = self._loop.call_later(self._unreachable_timeout_s, lambda: self.end(self._outages[what][1]))
+            self._outages[what] = timer, problem
 
     def _place(self, position: Position) -> bool:
         """Have a position read from its leader, or not at all. False if something has to be found out before."""
@@ -152,7 +172,7 @@ class Fetcher:
             self._session_of[position] = session
             if position.wants_more:
                 session.add(position)
-            elif position.is_paused:
+            elif position.holds:
                 session.remove(position)
             else:
                 session.leave_out(position)
@@ -194,7 +214,7 @@ class Fetcher:
             self._errands.run(node_id, lambda: self._connect(node_id))
             return
         session.is_asking = True
-        answer = connection.send(session.request(), ANSWER_TIMEOUT_S)
+        answer = connection.send(session.request(), MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s)
         settle = guarded(lambda: self._answered(node_id, session, answer), "consumer", self.end)
         answer.add_done_callback(lambda _: settle())
 
@@ -221,14 +241,14 @@ class Fetcher:
         error = answer.exception()
         if isinstance(error, ConnectError):
             log.warning("the consumer has to wait: %s", error)
+            self.note_outage(FETCHING, error)
             self._give_up(node_id)
             return
-        self._answered_at = self._loop.time()
+        session.has_answered = True
         response = answer.result()
         for position, data in session.take(response, self.positions):
             self._take(position, data, response)
         self._soon()
-        self._notify()
 
     def _take(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
         """Take the records of a partition, or do what the error asks for."""

@@ -14,12 +14,14 @@ from walrusmq.client.member import JOIN_AGAIN, Member
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.reader import Reader
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.metadata import MetadataRequest
 
 JOINING = "join"
 """These requests wait for the other members, so they have a connection of their own."""
 METADATA_AGE_S = 30.0
 """So often the leader looks whether there are new partitions."""
-LEAVE_TIMEOUT_S = 2.0
+HEARTBEATS = "heartbeats"
+LEAVE_TIMEOUT_S = 5.0
 JOIN_AGAIN_AFTER_S = 0.1
 
 log = logging.getLogger("walrusmq.client")
@@ -57,7 +59,9 @@ class Group:
         auto_commit_interval_ms: int | None,
     ) -> None:
         self.member = member
-        self._has_joined = asyncio.Event()
+        self._has_joined = False
+        self._is_joining = False
+        """Whether a request is on its way whose answer brings a new generation."""
         self._cluster = cluster
         self._reader = reader
         self._listeners = listeners
@@ -71,9 +75,8 @@ class Group:
 
     async def joined(self) -> None:
         """Wait until the member has its first partitions, or has failed."""
-        waiting = asyncio.create_task(self._has_joined.wait())
-        await asyncio.wait([waiting, *self._tasks], return_when=asyncio.FIRST_COMPLETED)
-        waiting.cancel()
+        while not self._has_joined:
+            await self._reader.fetcher.change()
 
     async def leave(self) -> None:
         """Commit what has been handled, and leave."""
@@ -81,7 +84,7 @@ class Group:
             task.cancel()
         await asyncio.wait(self._tasks)
         try:
-            async with asyncio.timeout(LEAVE_TIMEOUT_S):
+            async with asyncio.timeout(min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)):
                 if self._auto_commit_s is not None:
                     await self._commit_finished(self.commit)
                 if (request := self.member.leave_request()) is not None:
@@ -95,12 +98,20 @@ class Group:
         """Commit offsets as a member. Raises BrokerError if others have the partitions by now."""
         backoff = Backoff(self._cluster.request_timeout_s)
         while True:
+            generation, owned = self.member.generation, self.member.owned
             try:
                 return await self._commit_now(offsets)
             except BrokerError as error:
-                if error.code != ErrorCode.REBALANCE_IN_PROGRESS:
+                is_outrun = error.code == ErrorCode.ILLEGAL_GENERATION and self._is_outrun(generation)
+                if error.code != ErrorCode.REBALANCE_IN_PROGRESS and not is_outrun:
                     raise
                 await backoff.wait("committing", error)
+                if (owned - self.member.owned) & offsets.keys():
+                    raise
+
+    def _is_outrun(self, generation: int) -> bool:
+        """Whether our own join may have ended this generation while another request was on its way."""
+        return self.member.generation >= 0 and (self._is_joining or generation != self.member.generation)
 
     async def _commit_now(self, offsets: Mapping[TopicPartition, int]) -> None:
         member = self.member
@@ -134,9 +145,12 @@ class Group:
                 if not error.is_retriable:
                     raise
                 log.warning("group %s: %s; joining again", self.member.group, error)
+                self._reader.fetcher.note_outage(JOINING, error)
                 await asyncio.sleep(JOIN_AGAIN_AFTER_S)
                 continue
-            self._has_joined.set()
+            self._has_joined = True
+            self._reader.fetcher.note_outage(JOINING, None)
+            self._reader.fetcher.notify()
             await self._must_join.wait()
 
     async def _join(self) -> None:
@@ -147,7 +161,9 @@ class Group:
         while True:
             if member.has_lost:
                 await self._lose()
+            self._is_joining = True
             response = await self._ask(member.join_request(), self._rebalance_timeout_s)
+            self._is_joining = False
             if not member.take_join(response):
                 continue
             self._must_join.clear()
@@ -232,12 +248,18 @@ class Group:
             member = self.member
             try:
                 if member.generation < 0:
+                    await self._probe()
                     continue
                 generation = member.generation
                 response = await self._cluster.ask_coordinator(
                     member.group, member.heartbeat_request(), lambda answer: [answer.error_code]
                 )
-                if generation == member.generation and not member.is_settled(response.error_code):
+                self._reader.fetcher.note_outage(HEARTBEATS, None)
+                if (
+                    generation == member.generation
+                    and not self._is_joining
+                    and not member.is_settled(response.error_code)
+                ):
                     self._must_join.set()
                 if self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s:
                     committed_at = loop.time()
@@ -250,6 +272,12 @@ class Group:
                 if not error.is_retriable:
                     raise
                 log.warning("group %s: %s", member.group, error)
+                self._reader.fetcher.note_outage(HEARTBEATS, error)
+
+    async def _probe(self) -> None:
+        """A join may take minutes. Ask the coordinator something else meanwhile, to notice if it is gone."""
+        await self._cluster.ask_coordinator(self.member.group, MetadataRequest(topics=[]), lambda _: ())
+        self._reader.fetcher.note_outage(HEARTBEATS, None)
 
     async def _commit_finished(self, commit: Callable[[Mapping[TopicPartition, int]], Awaitable[None]]) -> None:
         """Commit what has been handled since the last time. If the group has gone on, others will handle it again."""
@@ -262,7 +290,7 @@ class Group:
             return
         try:
             await commit(finished)
-        except BrokerError as error:
-            if error.code not in JOIN_AGAIN:
+        except ClientError as error:
+            if not error.is_retriable and not (isinstance(error, BrokerError) and error.code in JOIN_AGAIN):
                 raise
-            log.warning("group %s: %s; others will handle some records again", self.member.group, error)
+            log.warning("group %s: %s; some records may be handled again", self.member.group, error)

@@ -51,6 +51,8 @@ class Member:
         session_timeout_ms: int,
         rebalance_timeout_ms: int,
     ) -> None:
+        if not assignors or not ASSIGNORS.keys() >= set(assignors):
+            raise ValueError(f"assignors is a list of {', '.join(ASSIGNORS)}, not {assignors!r}")
         self.group = group
         self.topics = frozenset(topics)
         self.instance_id = instance_id

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from walrusmq.client.cluster import Backoff, Cluster
-from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -56,8 +56,11 @@ async def find_some_offsets(
 ) -> tuple[dict[TopicPartition, int], ClientError | None]:
     """Ask once. Returns what was found, and why the rest wasn't. Raises an error that won't pass."""
     by_leader: dict[int, dict[TopicPartition, int]] = defaultdict(dict)
-    if any(cluster.metadata.leader(*where) is None for where in wanted):
-        await cluster.refresh({where.topic for where in wanted})
+    if unknown := {where.topic for where in wanted if cluster.metadata.leader(*where) is None}:
+        try:
+            await cluster.refresh(unknown)
+        except ConnectError as error:
+            return {}, error
     problem: ClientError | None = None
     for where, timestamp in wanted.items():
         leader = cluster.metadata.leader(*where)
@@ -65,17 +68,15 @@ async def find_some_offsets(
             problem = BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"finding an offset of {where}")
         else:
             by_leader[leader][where] = timestamp
-    results = await asyncio.gather(
-        *(_ask_leader(cluster, leader, part) for leader, part in by_leader.items()), return_exceptions=True
-    )
     found: dict[TopicPartition, int] = {}
+    results = await asyncio.gather(
+        *(_ask_leader(cluster, leader, part, found) for leader, part in by_leader.items()), return_exceptions=True
+    )
     for result in results:
         if isinstance(result, ClientError) and result.is_retriable:
             problem = result
         elif isinstance(result, BaseException):
             raise result
-        else:
-            found.update(result)
     if later_than_all := {where: LATEST for where, offset in found.items() if offset < 0}:
         ends, end_problem = await find_some_offsets(cluster, later_than_all)
         found = {where: offset for where, offset in found.items() if offset >= 0} | ends
@@ -83,18 +84,28 @@ async def find_some_offsets(
     return found, problem
 
 
-async def _ask_leader(cluster: Cluster, leader: int, wanted: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
+async def _ask_leader(
+    cluster: Cluster, leader: int, wanted: dict[TopicPartition, int], found: dict[TopicPartition, int]
+) -> None:
+    """Add what one leader knows to ``found``. Raises if anything is missing."""
     topics: dict[str, ListOffsetsTopic] = {}
     for (topic, partition), timestamp in wanted.items():
         asked = ListOffsetsPartition(partition_index=partition, timestamp=timestamp)
         topics.setdefault(topic, ListOffsetsTopic(name=topic)).partitions.append(asked)
-    response = await cluster.ask_node(leader, ListOffsetsRequest(replica_id=CONSUMER, topics=[*topics.values()]))
-    found = {}
+    try:
+        response = await cluster.ask_node(leader, ListOffsetsRequest(replica_id=CONSUMER, topics=[*topics.values()]))
+    except ConnectError:
+        for where in wanted:
+            cluster.metadata.lose_leader(*where)  # another node may have taken over
+        raise
+    problem = None
     for topic_result in response.topics:
         for result in topic_result.partitions:
             where = TopicPartition(topic_result.name, result.partition_index)
             if result.error_code:
                 cluster.metadata.lose_leader(*where)
-                raise BrokerError(result.error_code, f"finding an offset of {where}")
-            found[where] = result.offset
-    return found
+                problem = BrokerError(result.error_code, f"finding an offset of {where}")
+            else:
+                found[where] = result.offset
+    if problem is not None:
+        raise problem

@@ -20,6 +20,8 @@ PARTITION_BYTES = 1 << 20
 MAX_UNPACKED_BYTES = 256 << 20
 """Of one batch. No broker accepts one that needs more."""
 
+USER, GROUP = "user", "group"
+
 _PLACE = Struct(">qi")
 """Base offset and length, which every batch begins with."""
 _LAST_DELTA = Struct(">i")
@@ -42,7 +44,7 @@ class Position:
         "error",
         "fetched",
         "hand",
-        "is_paused",
+        "holds",
         "topic_id",
         "unpacked",
         "where",
@@ -52,7 +54,8 @@ class Position:
         self.where = where
         self.topic_id: bytes | None = None
         """Which topic of this name the offsets belong to, once that is known."""
-        self.is_paused = False
+        self.holds: set[str] = set()
+        """Who has paused the partition: USER, GROUP, or both. Neither can lift the other's pause."""
         self.end = -1
         """The offset behind the last record that consumers may read, as the leader said last; -1 if it hasn't yet."""
         self.move(None)
@@ -91,6 +94,16 @@ class Position:
             return self._unhandled[0]
         return self._offset_at(self.at - self.hand)
 
+    @property
+    def committable(self) -> int | None:
+        """What a manual commit stores. It includes the loop's record, but none that `process` still works on."""
+        return self._unhandled[0] if self._unhandled else self.next_offset
+
+    def take_back(self, count: int) -> None:
+        """Hand out the last records again."""
+        self.at -= count
+        self.hand -= count
+
     def _offset_at(self, index: int) -> int | None:
         return self.unpacked[index].offset if index < len(self.unpacked) else self._after
 
@@ -105,7 +118,8 @@ class Position:
 
     def finish(self, offset: int) -> None:
         """A record has been handled, perhaps before earlier ones."""
-        self._handled.add(offset)
+        if self._unhandled and self._unhandled[0] <= offset <= self._unhandled[-1]:  # else a seek came between
+            self._handled.add(offset)
         while self._unhandled and self._unhandled[0] in self._handled:
             self._handled.remove(self._unhandled.popleft())
 
@@ -113,22 +127,19 @@ class Position:
     def wants_more(self) -> bool:
         """Whether to fetch from this partition now."""
         return (
-            self.fetched is not None
-            and self.error is None
-            and not self.is_paused
-            and self.buffered_bytes < PARTITION_BYTES
+            self.fetched is not None and self.error is None and not self.holds and self.buffered_bytes < PARTITION_BYTES
         )
 
     @property
     def is_readable(self) -> bool:
         """Whether there are records to hand out now, batches that may hold some, or an error to raise."""
         has_more = self.at < len(self.unpacked) or self._chunks is not None or bool(self._batches)
-        return not self.is_paused and (has_more or self.error is not None)
+        return not self.holds and (has_more or self.error is not None)
 
     @property
     def is_amid_batch(self) -> bool:
         """Whether the rest of a batch comes next, for which nothing has to be fetched."""
-        return self._chunks is not None and not self.is_paused
+        return self._chunks is not None and not self.holds
 
     def take(self, data: memoryview) -> None:
         """Take whole batches as a leader sent them. The last one may be cut off."""

@@ -4,24 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
+from math import floor
 from time import time
 from types import TracebackType
+from typing import Generic, Self
 
 from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.batch import Delivery, RecordMetadata
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.errors import BufferFull, Closed
-from walrusmq.client.records import RECORD_OVERHEAD_BYTES, HeadersLike, as_bytes, encode_headers, headers_size
+from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers
+from walrusmq.client.errors import BufferFull, Closed, Timeout, check_positive
+from walrusmq.client.records import HeadersLike, SentK, SentV, as_bytes, encode_headers
 from walrusmq.client.sender import Sender
+from walrusmq.client.tracing import Tracer
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
 
 MAX_BATCH_BYTES = 1 << 20
+TURN_BYTES = 64 << 10
+"""After accepting this much, `enqueue` lets other tasks run."""
+MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
 
-class Producer:
+class Producer(Generic[SentK, SentV]):
     """Sends records to topics.
 
     >>> async with Producer("localhost:9092") as producer:
@@ -34,12 +42,17 @@ class Producer:
 
     ``linger_ms`` is how long a record may wait for others. ``batch_bytes`` and ``max_buffer_bytes`` limit a batch and
     everything that is held. A record that can't be delivered within ``delivery_timeout_ms`` fails.
+
+    Keys and values are bytes or text, or whatever ``key_serializer`` and ``value_serializer`` turn into that. None is
+    sent as a null.
     """
 
     def __init__(
         self,
         bootstrap_servers: str | Iterable[str] = "localhost:9092",
         *,
+        key_serializer: Callable[[SentK], bytes | str] | None = None,
+        value_serializer: Callable[[SentV], bytes | str] | None = None,
         acks: str | int = "all",
         compression_type: str | None = "lz4",
         linger_ms: int = 0,
@@ -49,7 +62,9 @@ class Producer:
         request_timeout_ms: int = 10_000,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
+        tracer: Tracer | None = None,
     ) -> None:
+        check_positive(max_buffer_bytes=max_buffer_bytes, delivery_timeout_ms=delivery_timeout_ms)
         if not 0 < batch_bytes <= MAX_BATCH_BYTES:
             raise ValueError(f"batch_bytes is at most {MAX_BATCH_BYTES}: larger batches would hold up the event loop")
         if acks not in ACKS:
@@ -59,8 +74,11 @@ class Producer:
         self._linger_s = linger_ms / 1000
         self._max_buffer_bytes = max_buffer_bytes
         self._request_timeout_ms = request_timeout_ms
-        self._batch_bytes = batch_bytes
-        self._delivery_timeout_s = delivery_timeout_ms / 1000
+        self._key_serializer = key_serializer
+        self._value_serializer = value_serializer
+        self._tracer = tracer
+        self._is_plain = key_serializer is None and value_serializer is None and tracer is None
+        self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, self._wake)
         self._cluster = Cluster(
             bootstrap_servers, client_id=client_id, request_timeout_ms=request_timeout_ms, ssl_context=ssl_context
         )
@@ -68,9 +86,10 @@ class Producer:
 
     async def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
+        if self._sender is not None:
+            self._started()
+            return
         await self._cluster.start()
-        loop = asyncio.get_running_loop()
-        self._accumulator = Accumulator(self._batch_bytes, self._delivery_timeout_s, loop.create_future, loop.time)
         self._sender = Sender(
             self._accumulator,
             self._cluster,
@@ -80,7 +99,7 @@ class Producer:
         )
 
     async def close(self) -> None:
-        """Deliver what has been accepted, then disconnect. What can't be delivered in time fails, and is logged."""
+        """Deliver what has been accepted, then disconnect. Raises like `flush` if a record was lost."""
         if self._sender is None:
             return
         try:
@@ -90,7 +109,9 @@ class Producer:
             await self._sender.stop(Closed("the producer is closed"))
             await self._cluster.close()
 
-    async def __aenter__(self) -> Producer:
+    stop = close
+
+    async def __aenter__(self) -> Self:
         await self.start()
         return self
 
@@ -102,31 +123,28 @@ class Producer:
     async def send(
         self,
         topic: str,
-        value: bytes | str | None = None,
-        *,
-        key: bytes | str | None = None,
-        headers: HeadersLike | None = None,
+        value: SentV | None = None,
+        key: SentK | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        headers: HeadersLike | None = None,
     ) -> RecordMetadata:
         """Send a record, and wait until it is stored. Raises a ClientError if that fails.
 
         To send many, don't wait for each: use `enqueue`.
         """
-        delivery = await self.enqueue(
-            topic, value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms
-        )
-        return await delivery
+        return await (await self.enqueue(topic, value, key, partition, timestamp_ms, headers))
+
+    send_and_wait = send
 
     async def enqueue(
         self,
         topic: str,
-        value: bytes | str | None = None,
-        *,
-        key: bytes | str | None = None,
-        headers: HeadersLike | None = None,
+        value: SentV | None = None,
+        key: SentK | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        headers: HeadersLike | None = None,
     ) -> Delivery:
         """Accept a record, and wait only while the buffer is full. The delivery tells when it is stored, and where.
 
@@ -136,75 +154,118 @@ class Producer:
         >>> len(stored)
         1000
         """
-        while (delivery := self._accept(topic, value, key, headers, partition, timestamp_ms)) is None:
-            await self._started().change()
-        if self._accumulator.has_full_batch:
-            self._accumulator.has_full_batch = False
-            await asyncio.sleep(0)  # let it be sent, and others run
-        return delivery
+        accumulator = self._accumulator
+        if accumulator.allowance_bytes <= 0:
+            await self._wait_for_room()
+            delivery = self._accept(topic, value, key, headers, partition, timestamp_ms)
+            await asyncio.sleep(0)
+            return delivery
+        if self._is_plain and type(value) is bytes and headers is None and partition is None and timestamp_ms is None:
+            size_bytes = RECORD_OVERHEAD_BYTES + len(value)
+            if key is None:
+                return accumulator.add(topic, None, (floor(time() * 1000.0), None, value, NO_HEADERS), size_bytes)
+            if type(key) is bytes:
+                size_bytes += len(key)
+                return accumulator.add(topic, None, (floor(time() * 1000.0), key, value, NO_HEADERS), size_bytes)
+        return self._accept(topic, value, key, headers, partition, timestamp_ms)
+
+    async def _wait_for_room(self) -> None:
+        timeout_s = self._accumulator.timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                while not self._renew_allowance():
+                    await self._started().change()
+        except TimeoutError:
+            raise Timeout(f"the buffer stayed full for {timeout_s:g} s: check the broker, or send less") from None
+
+    def _renew_allowance(self) -> bool:
+        """Allow some more records. False if the buffer is full."""
+        sender = self._started()
+        room_bytes = self._max_buffer_bytes - self._accumulator.size_bytes
+        self._accumulator.allow(min(room_bytes, TURN_BYTES))
+        if room_bytes <= 0:
+            sender.send_now()
+        return room_bytes > 0
+
+    def _wake(self, is_urgent: bool) -> None:
+        if is_urgent:
+            self._started().send_now()
+        else:
+            self._started().send_soon(self._linger_s)
 
     def send_nowait(
         self,
         topic: str,
-        value: bytes | str | None = None,
-        *,
-        key: bytes | str | None = None,
-        headers: HeadersLike | None = None,
+        value: SentV | None = None,
+        key: SentK | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        headers: HeadersLike | None = None,
     ) -> Delivery:
         """Accept a record without waiting. Raises BufferFull. The delivery tells when it is stored, and where."""
-        delivery = self._accept(topic, value, key, headers, partition, timestamp_ms)
-        if delivery is None:
+        if self._accumulator.allowance_bytes <= 0 and not self._renew_allowance():
             raise BufferFull(f"{self._accumulator.size_bytes} bytes wait to be sent: await enqueue() instead")
-        return delivery
+        return self._accept(topic, value, key, headers, partition, timestamp_ms)
 
     def _accept(
         self,
         topic: str,
-        value: bytes | str | None,
-        key: bytes | str | None,
+        value: SentV | None,
+        key: SentK | None,
         headers: HeadersLike | None,
         partition: int | None,
         timestamp_ms: int | None,
-    ) -> Delivery | None:
-        """Take a record. None if the buffer is full."""
-        sender = self._sender
-        if sender is None or sender.failure is not None:
-            raise self._why_not()
-        if self._accumulator.size_bytes >= self._max_buffer_bytes:
-            return None
-        if partition is not None and partition < 0:
-            raise IndexError(f"{topic} has no partition {partition}")
-        encoded: Headers = encode_headers(headers) if headers else ()
-        if type(value) is bytes and key is None and not encoded:
-            size_bytes = RECORD_OVERHEAD_BYTES + len(value)
-        else:
-            key, value = as_bytes(key), as_bytes(value)
-            size_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + headers_size(encoded)
+    ) -> Delivery:
+        """Check and take any record. A wrong one must fail here, or it would fail its whole batch."""
+        if partition is not None and (not isinstance(partition, int) or partition < 0):
+            raise IndexError(f"{topic} has no partition {partition!r}")
         if timestamp_ms is None:
-            timestamp_ms = int(time() * 1000)
-        delivery = self._accumulator.add(topic, partition, (timestamp_ms, key, value, encoded), size_bytes)
-        if sender.next_turn is None:
-            sender.send_soon(self._linger_s)
-        return delivery
+            timestamp_ms = floor(time() * 1000.0)
+        elif not isinstance(timestamp_ms, int) or not 0 <= timestamp_ms <= MAX_TIMESTAMP_MS:
+            raise ValueError(f"timestamp_ms is a whole number of ms since 1970, not {timestamp_ms!r}")
+        raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
+        raw = None if value is None else as_bytes(self._value_serializer(value) if self._value_serializer else value)
+        encoded = encode_headers(headers) if headers else ()
+        if self._tracer is None:
+            return self._add(topic, partition, timestamp_ms, raw_key, raw, encoded)
+        return self._tracer.send(topic, encoded, partial(self._add, topic, partition, timestamp_ms, raw_key, raw))
+
+    def _add(
+        self, topic: str, partition: int | None, time_ms: int, key: bytes | None, value: bytes | None, headers: Headers
+    ) -> Delivery:
+        packed = pack_headers(headers) if headers else NO_HEADERS
+        size_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed) - len(NO_HEADERS)
+        return self._accumulator.add(topic, partition, (time_ms, key, value, packed), size_bytes)
 
     async def flush(self) -> None:
-        """Wait until everything that has been accepted is stored or has failed."""
-        sender = self._started()
-        while not self._accumulator.is_empty:
+        """Wait until all records accepted so far are stored or have failed.
+
+        If a record has failed since the last flush and nobody has looked at its delivery, its error is raised here.
+
+        >>> async with Producer("localhost:9092", linger_ms=1000) as producer:
+        ...     delivery = producer.send_nowait("logs", b"urgent")
+        ...     await producer.flush()
+        ...     print(delivery.done())
+        True
+        """
+        sender, began = self._started(), _now()
+        while self._accumulator.holds_records_from(began):
             sender.send_now()
             await sender.change()
+        self._started()
+        if (error := self._accumulator.take_unreported()) is not None:
+            raise error
 
     def _started(self) -> Sender:
-        if self._sender is None or self._sender.failure is not None:
-            raise self._why_not()
+        if self._sender is None:
+            raise Closed("the producer isn't started: use `async with`, or await start()")
+        if self._sender.failure is not None:
+            raise self._sender.failure
         return self._sender
 
-    def _why_not(self) -> BaseException:
-        if self._sender is not None and self._sender.failure is not None:
-            return self._sender.failure
-        return Closed("the producer isn't started: use `async with`, or await start()")
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()
 
 
 def codec_named(name: str | None) -> Codec:

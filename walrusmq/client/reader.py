@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets import find_offsets
-from walrusmq.client.positions import Position
+from walrusmq.client.positions import GROUP, USER, Position
+from walrusmq.client.records import Record
 
 log = logging.getLogger("walrusmq.client")
 
@@ -23,18 +24,23 @@ class Reader:
         self._cluster = cluster
         self._first_timestamp = first_timestamp
         self._in_hand: Position | None = None
+        self._holder: asyncio.Task[object] | None = None
+        """The task that asked for records last."""
         self._handled = asyncio.Event()
 
     async def poll(self, wanted: Collection[Position] | None = None) -> Position | None:
         """A position with unpacked records, or None after a change. What was in hand before counts as handled."""
         fetcher, current = self.fetcher, self._in_hand
+        self._holder = asyncio.current_task()
+        if current is not None:
+            current.hand = 0
+        if fetcher.failure is not None:
+            raise fetcher.failure
         if current is not None and current.is_amid_batch and (wanted is None or current in wanted):
             current.records()
             if current.is_readable:
                 return current
         self.handled()
-        if fetcher.failure is not None:
-            raise fetcher.failure
         for position in fetcher.readable:
             if wanted is None or position in wanted:
                 self._in_hand = position
@@ -45,6 +51,60 @@ class Reader:
         await fetcher.change()
         return None
 
+    async def each(self) -> AsyncIterator[Record]:
+        """All records, one by one."""
+        while True:
+            position = await self.poll()
+            if position is None:
+                continue
+            records = position.unpacked
+            while (at := position.at) < len(records):
+                position.at, position.hand = at + 1, 1
+                yield records[at]
+                if position.unpacked is not records or position.holds:  # sought or paused while we waited
+                    break
+
+    async def each_before(self, ends: Mapping[TopicPartition, int]) -> AsyncIterator[Record]:
+        """The records before these offsets. Partitions that are paused or go to another member are left out."""
+        assigned = self.fetcher.positions
+
+        def has_more(position: Position) -> bool:
+            is_read = assigned.get(position.where) is position and USER not in position.holds
+            return is_read and (position.next_offset is None or position.next_offset < ends[position.where])
+
+        def unfinished(positions: Iterable[Position]) -> set[Position]:
+            return {each for each in positions if each.where in ends and has_more(each)}
+
+        left = unfinished(assigned.values())
+        while left:
+            position = await self.poll(left)
+            if position is None:
+                left = unfinished(left)
+                continue
+            records, end = position.unpacked, ends[position.where]
+            while (at := position.at) < len(records) and records[at].offset < end:
+                position.at, position.hand = at + 1, 1
+                yield records[at]
+                if position.unpacked is not records or position.holds:
+                    break
+            if not has_more(position):
+                left.remove(position)
+            left = left or unfinished(assigned.values())  # the loop may have sought back
+        self.handled()
+
+    async def has_records_by(self, deadline: float) -> bool:
+        """Wait until `poll` has something to do, but no longer than until this time of the event loop."""
+        self.handled()
+        limit = asyncio.timeout_at(deadline)
+        try:
+            async with limit:
+                while not self.fetcher.readable:
+                    await self.fetcher.change()
+        except TimeoutError:
+            if not limit.expired():
+                raise
+        return bool(self.fetcher.readable)
+
     def handled(self) -> None:
         """The loop has handled everything that it got."""
         if self._in_hand is not None:
@@ -52,6 +112,16 @@ class Reader:
             self.fetcher.look_at(self._in_hand)
             self._in_hand = None
         self._handled.set()
+
+    def close(self) -> None:
+        """Count what is in hand as handled, unless its task has failed, was cancelled, or is still working on it."""
+        holder = self._holder
+        if (
+            holder is None
+            or holder is asyncio.current_task()
+            or (holder.done() and not holder.cancelled() and holder.exception() is None)
+        ):
+            self.handled()
 
     def told_of_progress(self) -> None:
         """A record has been handled beside others."""
@@ -74,22 +144,20 @@ class Reader:
         """Read these partitions too; without an offset, from the first timestamp. ``then`` comes before any record."""
         unknown = {where: self._first_timestamp for where, offset in offsets.items() if offset is None}
         found = await find_offsets(self._cluster, unknown) if unknown else {}
-        for where, offset in offsets.items():
-            self.fetcher.add(where, found[where] if offset is None else offset, is_paused=then is not None)
+        added = [self.fetcher.add(where, found[where] if at is None else at) for where, at in offsets.items()]
         if then is None:
             return
+        for position in added:
+            self.fetcher.hold(position, GROUP)
         await then()
-        for where in offsets:
-            if (position := self.fetcher.positions.get(where)) is not None:
-                position.is_paused = False
-                self.fetcher.look_at(position)
+        for position in added:
+            self.fetcher.release(position, GROUP)
 
     async def settle(self, partitions: Collection[TopicPartition], timeout_s: float) -> None:
         """Hand out no more records of these partitions, and wait until those in hand have been handled."""
         positions = [self.fetcher.positions[where] for where in partitions if where in self.fetcher.positions]
         for position in positions:
-            position.is_paused = True
-            self.fetcher.look_at(position)
+            self.fetcher.hold(position, GROUP)
         try:
             async with asyncio.timeout(timeout_s):
                 while any(position.is_in_hand for position in positions):

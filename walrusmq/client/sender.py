@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from itertools import islice
 
 from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.batch import ANONYMOUS, Batch, Identity, PartitionQueue
@@ -22,10 +23,13 @@ from walrusmq.protocol.messages.produce import (
 )
 from walrusmq.protocol.records.compression import Codec
 
-MAX_TURN_BYTES = 1 << 20
-"""Records that are encoded in one turn of the event loop."""
+MAX_TURN_BYTES = 512 << 10
+MAX_TURN_BATCHES = 100
+"""What is encoded in one turn of the event loop."""
 ANSWER_SLACK_S = 2.0
 """How much later than the broker's own timeout an answer may come."""
+LAST_ATTEMPT_S = 1.0
+"""A request gets at least this long, even if its records are about to expire."""
 ALL = -1
 
 OUTCOME_UNKNOWN = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
@@ -71,8 +75,9 @@ class Sender:
         self._request_timeout_ms = request_timeout_ms
         self._identity: Identity | None = None if acks == ALL else ANONYMOUS
         self._loop = asyncio.get_running_loop()
-        self.next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
+        self._next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while it is planned to send what is ready."""
+        self._is_lingering = False
         self._expiry: asyncio.TimerHandle | None = None
         self._errands = Errands("producer", self.send_now, self._end)
         self._safe_turn = guarded(self._turn, "producer", self._end)
@@ -80,15 +85,15 @@ class Sender:
 
     def send_soon(self, delay_s: float = 0) -> None:
         """Send what is ready, at once or after a delay. Does nothing if that is planned already."""
-        if self.next_turn is None and self.failure is None:
-            turn = self._safe_turn
-            self.next_turn = self._loop.call_later(delay_s, turn) if delay_s else self._loop.call_soon(turn)
+        if self._next_turn is None and self.failure is None:
+            turn, self._is_lingering = self._safe_turn, delay_s > 0
+            self._next_turn = self._loop.call_later(delay_s, turn) if delay_s else self._loop.call_soon(turn)
 
     def send_now(self) -> None:
         """Send what is ready, even if it could linger."""
-        if self.next_turn is not None:
-            self.next_turn.cancel()
-            self.next_turn = None
+        if self._next_turn is not None and self._is_lingering:
+            self._next_turn.cancel()
+            self._next_turn = None
         self.send_soon()
 
     async def change(self) -> None:
@@ -106,10 +111,12 @@ class Sender:
         if self.failure is not None:
             return
         self.failure = why
-        for handle in (self.next_turn, self._expiry):
+        for handle in (self._next_turn, self._expiry):
             if handle is not None:
                 handle.cancel()
         self._errands.cancel()
+        if self._accumulator.size_bytes:
+            log.error("%d bytes of records weren't delivered: %s", self._accumulator.size_bytes, why)
         self._accumulator.fail_all(why)
         self._notify()
 
@@ -119,21 +126,28 @@ class Sender:
 
     def _turn(self) -> None:
         """Send a request to each leader, with what is ready for it."""
-        self.next_turn = None
+        self._next_turn = None
         requests: dict[Connection, list[Batch]] = {}
         lacking: list[tuple[PartitionQueue, int]] = []
         left_bytes = MAX_TURN_BYTES
-        for queue in list(self._accumulator.ready):
-            found = self._connection(queue)
-            if not isinstance(found, Connection):
-                lacking.append((queue, found))
-                continue
-            if left_bytes <= 0:
+        now = self._loop.time()
+        sendable: list[tuple[PartitionQueue, Connection]] = []
+        for queue in self._accumulator.ready:
+            if left_bytes <= 0 or len(sendable) == MAX_TURN_BATCHES:
                 self.send_soon()
                 break
+            found = self._connection(queue)
+            if isinstance(found, Connection):
+                sendable.append((queue, found))
+                left_bytes -= queue.batches[0].size_bytes
+            else:
+                lacking.append((queue, found))
+        for queue, connection in sendable:
             batch = self._accumulator.take(queue)
-            left_bytes -= batch.size_bytes
-            requests.setdefault(found, []).append(batch)
+            if batch.deadline <= now:
+                self._fail(batch, batch.problem or self._too_late(f"the leader of {queue} didn't take the records"))
+            else:
+                requests.setdefault(connection, []).append(batch)
         for connection, batches in requests.items():
             self._send(connection, batches)
         self._run(PARTITIONS)
@@ -159,7 +173,7 @@ class Sender:
             deadline = since + self._accumulator.timeout_s
             if deadline <= now:
                 problem = self._errands.problems.get(LEADERS)
-                self._fail_unplaced(topic, problem or Timeout(f"nobody told the partitions of {topic} in time"))
+                self._fail_unplaced(topic, problem or self._too_late(f"no broker described topic {topic}"))
             else:
                 next_deadline = min(next_deadline, deadline)
                 self._run(LEADERS)
@@ -168,13 +182,18 @@ class Sender:
             is_final = problem is not None and not problem.is_retriable
             while queue.batches and (is_final or queue.batches[0].deadline <= now):
                 batch = self._accumulator.take(queue)
-                self._fail(batch, problem or Timeout(f"{queue} had no leader in time"))
+                self._fail(batch, problem or batch.problem or self._too_late(f"{queue} had no leader"))
             if queue.batches:
                 next_deadline = min(next_deadline, queue.batches[0].deadline)
                 self._run(errand)
         if self._expiry is not None:
             self._expiry.cancel()
         self._expiry = self._loop.call_at(next_deadline, self.send_now)
+
+    def _too_late(self, what: str) -> Timeout:
+        return Timeout(
+            f"{what} within {self._accumulator.timeout_s:g} s: check the broker, or raise delivery_timeout_ms"
+        )
 
     def _run(self, errand: int) -> None:
         if errand == IDENTITY:
@@ -213,17 +232,23 @@ class Sender:
         metadata, accumulator = self._cluster.metadata, self._accumulator
         wanted = set(accumulator.unplaced)
         wanted.update(each.topic for each in accumulator.ready if metadata.leader(each.topic, each.partition) is None)
+        wanted = set(islice(wanted, TOPICS_AT_ONCE))
         codes = await self._cluster.refresh(wanted)
         problem = None
-        for name in list(accumulator.unplaced):
+        for name in wanted & accumulator.unplaced.keys():
             if (topic := metadata.topics.get(name)) is not None:
                 accumulator.place(name, len(topic.leaders))
+                self._notify()
                 continue
             problem = BrokerError(codes.get(name, ErrorCode.LEADER_NOT_AVAILABLE), f"topic {name}")
             waited_s = self._loop.time() - accumulator.unplaced[name]
-            if not problem.is_retriable or waited_s > CREATION_TIMEOUT_S:
+            is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S
+            if not problem.is_retriable or is_missing:
                 self._fail_unplaced(name, problem)
-        if problem is not None:
+        for queue in accumulator.ready:
+            if queue.topic in wanted and metadata.leader(queue.topic, queue.partition) is None:
+                raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(queue))
+        if problem is not None and problem.is_retriable:  # any other concerns only its own topic
             raise problem
 
     def _fail_unplaced(self, topic: str, error: ClientError) -> None:
@@ -238,10 +263,11 @@ class Sender:
             data = PartitionProduceData(index=batch.queue.partition, records=batch.encode(self._codec))
             topics.setdefault(name, TopicProduceData(name=name)).partition_data.append(data)
         request = ProduceRequest(acks=self._acks, timeout_ms=self._request_timeout_ms, topic_data=[*topics.values()])
+        left_s = min(batch.deadline for batch in batches) - self._loop.time()
         try:
             answer = connection.send(
                 request,
-                self._request_timeout_ms / 1000 + ANSWER_SLACK_S,
+                min(self._request_timeout_ms / 1000 + ANSWER_SLACK_S, max(left_s, LAST_ATTEMPT_S)),
                 expects_answer=self._acks != 0,
             )
         except ClientError as error:
@@ -269,8 +295,8 @@ class Sender:
             for batch in batches:
                 self._settle(batch, parts[batch.queue.topic, batch.queue.partition], response)
         self._notify()
-        if self._accumulator.ready:
-            self.send_soon()
+        if any(batch.queue.batches for batch in batches):
+            self.send_now()
 
     def _settle(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
         """Finish a batch, or send it again."""
@@ -278,8 +304,8 @@ class Sender:
         if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
             self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
             return
-        error = BrokerError(code, f"{len(batch.records)} records for {queue}", result.error_message)
-        if error.code == ErrorCode.MESSAGE_TOO_LARGE and len(batch.records) > 1:
+        error = BrokerError(code, f"{batch.count} records for {queue}", result.error_message)
+        if error.code == ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
             self._accumulator.split(batch)
         elif error.code in IDENTITY_LOST and not batch.may_be_stored and self._acks == ALL:
             self._number_anew(queue)
@@ -301,7 +327,8 @@ class Sender:
         if self._loop.time() >= batch.deadline:
             self._fail(batch, error)
             return
-        pause_s = min(FIRST_BACKOFF_S * 2**batch.attempts, LAST_BACKOFF_S) if batch.attempts else 0
+        batch.problem = error
+        pause_s = min(FIRST_BACKOFF_S * batch.attempts**2, LAST_BACKOFF_S) if batch.attempts else 0
 
         def again() -> None:
             if self.failure is None:
@@ -312,10 +339,11 @@ class Sender:
 
     def _fail(self, batch: Batch, error: ClientError) -> None:
         """Give a batch up. To the broker, its numbers would be missing before those of later ones."""
-        log.error("%d records for %s weren't delivered: %s", len(batch.records), batch.queue, error)
+        log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
         self._number_anew(batch.queue)
         self._accumulator.fail(batch, error)
         self._notify()
+        self.send_soon()
 
     def _number_anew(self, queue: PartitionQueue) -> None:
         """Begin again with 0, and with a new identity: the broker takes a number that it has had for a repetition."""
