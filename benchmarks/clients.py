@@ -99,7 +99,7 @@ async def consume(bootstrap: str, load: Load) -> Stretch:
     async with Consumer(bootstrap, load.topics[0]) as consumer:
         await consumer.assign(TopicPartition(topic, 0) for topic in load.topics)
         await consumer.seek_to("latest")
-        await consumer.seek(TopicPartition(load.topics[0], 0), 0)
+        consumer.seek(TopicPartition(load.topics[0], 0), 0)
         await consumer.getone()
         count = len(load.records)
         stretch.begin()

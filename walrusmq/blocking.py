@@ -226,7 +226,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     commit = waiting(AsyncConsumer.commit)
     assign = waiting(AsyncConsumer.assign)
     assignment = passing_on(AsyncConsumer.assignment)
-    seek = waiting(AsyncConsumer.seek)
+    seek = passing_on(AsyncConsumer.seek)
     seek_to = waiting(AsyncConsumer.seek_to)
     position = passing_on(AsyncConsumer.position)
     lag = waiting(AsyncConsumer.lag)

@@ -81,7 +81,7 @@ async def _last_records(bootstrap: str, starts: Mapping[TopicPartition, int]) ->
         for where, start in starts.items():
             end = consumer.position(where)
             if end is not None:
-                await consumer.seek(where, max(start, end - MAX_RECORDS))
+                consumer.seek(where, max(start, end - MAX_RECORDS))
         records = await _read(consumer)
     records.sort(key=lambda record: (record.timestamp, record.offset), reverse=True)
     return [

@@ -44,7 +44,7 @@ async def test_reading_begins_where_it_is_told(bootstrap: str, topic: str) -> No
         assert (await consumer.getone()).offset == 42
         await consumer.seek_to("earliest")
         assert (await consumer.getone()).offset == 0
-        await consumer.seek(TopicPartition(topic, 0), 99)
+        consumer.seek(TopicPartition(topic, 0), 99)
         assert (await consumer.getone()).offset == 99
     async with Consumer(bootstrap, topic, auto_offset_reset="latest") as consumer, Producer(bootstrap) as producer:
         await producer.send(topic, b"new")
@@ -71,7 +71,7 @@ async def test_seeking_in_the_loop_takes_effect_at_once(bootstrap: str, topic: s
         async for record in consumer:
             seen.append(record.offset)
             if record.offset == 3:
-                await consumer.seek(TopicPartition(topic, 0), 98)
+                consumer.seek(TopicPartition(topic, 0), 98)
             if record.offset == 99:
                 break
     assert seen == [0, 1, 2, 3, 98, 99]
@@ -90,10 +90,10 @@ async def test_a_paused_partition_hands_out_nothing(bootstrap: str, topic: str) 
 async def test_a_deleted_offset_goes_on_at_the_earliest_or_raises(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10)
     async with Consumer(bootstrap, topic) as consumer:
-        await consumer.seek(TopicPartition(topic, 0), 5000)
+        consumer.seek(TopicPartition(topic, 0), 5000)
         assert (await consumer.getone()).offset == 0
     async with Consumer(bootstrap, topic, auto_offset_reset="error") as consumer:
-        await consumer.seek(TopicPartition(topic, 0), 5000)
+        consumer.seek(TopicPartition(topic, 0), 5000)
         with pytest.raises(BrokerError, match=f"{topic}-0 at offset 5000: OFFSET_OUT_OF_RANGE"):
             await consumer.getone()
         await consumer.seek_to("earliest")
@@ -175,7 +175,7 @@ async def test_a_broker_without_codecs_passes_on_what_librdkafka_packed(
         async with Consumer(broker.bootstrap, "t", value_deserializer=bytes.decode) as consumer:
             assert [record.value async for record in consumer.read(until="end")] == [each * 500 for each in codecs]
             monkeypatch.setitem(sys.modules, "cramjam", None)
-            await consumer.seek(TopicPartition("t", 0), 3)
+            consumer.seek(TopicPartition("t", 0), 3)
             with pytest.raises(Unreadable, match=r"t-0 at offset 3: zstd needs .*\[codecs\]"):
                 await consumer.getone()
     finally:
@@ -194,7 +194,7 @@ async def test_a_record_that_cannot_be_deserialized_is_never_skipped_by_itself(b
                 await read()
         await consumer.commit()
         assert await consumer.committed(where) == 2
-        await consumer.seek(where, 3)
+        consumer.seek(where, 3)
         assert [record.value for record in (await consumer.getmany(timeout_ms=30_000))[where]] == [4]
         assert await consumer.getmany(timeout_ms=10) == {}
 

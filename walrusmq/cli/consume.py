@@ -166,9 +166,9 @@ class Partitions:
         await consumer.assign(consumer.assignment() | new)
         for where in new:
             if self._offset is not None:
-                await consumer.seek(where, self._offset)
+                consumer.seek(where, self._offset)
             if self._last is not None:
-                await consumer.seek(where, max(consumer.position(where) or 0, ends[where] - self._last))
+                consumer.seek(where, max(consumer.position(where) or 0, ends[where] - self._last))
 
 
 @contextlib.asynccontextmanager

@@ -49,7 +49,7 @@ class Delivery:
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.done():
             woken = asyncio.get_running_loop().create_future()
-            self._when_done(lambda: woken.done() or woken.set_result(None))
+            self._when_done(lambda: None if woken.done() else woken.set_result(None))
             yield from woken
         return self.result()
 

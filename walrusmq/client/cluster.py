@@ -69,6 +69,7 @@ class Backoff:
         self._timeout_s = timeout_s
         self._deadline = self._loop.time() + timeout_s
         self._next_s = FIRST_BACKOFF_S
+        self._has_warned = False
 
     @property
     def left_s(self) -> float:
@@ -79,6 +80,9 @@ class Backoff:
         """Wait before the next attempt. Raises ``problem``, or Timeout if there is none, when no time is left."""
         if self.left_s <= self._next_s or (isinstance(problem, ConnectError) and not problem.is_retriable):
             raise problem or Timeout(f"{what} took longer than {self._timeout_s:g} s")
+        if isinstance(problem, ConnectError) and self._next_s == LAST_BACKOFF_S and not self._has_warned:
+            self._has_warned = True
+            log.warning("still %s: %s", what, problem)
         await asyncio.sleep(self._next_s)
         self._next_s = min(self._next_s * 2, LAST_BACKOFF_S)
 

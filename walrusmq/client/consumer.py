@@ -316,7 +316,7 @@ class Consumer(Generic[K, V]):
             processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
             await processor.run(records, concurrency)
 
-    async def seek(self, where: TopicPartition, offset: int) -> None:
+    def seek(self, where: TopicPartition, offset: int) -> None:
         """Go on at this offset in one partition."""
         if not isinstance(offset, int) or offset < 0:
             raise ValueError(f"an offset is a whole number from 0 on, not {offset!r}")

@@ -164,7 +164,7 @@ class Producer(Generic[SentK, SentV]):
             size_bytes = RECORD_OVERHEAD_BYTES + len(value)
             if key is None:
                 return accumulator.add(topic, None, (floor(time() * 1000.0), None, value, NO_HEADERS), size_bytes)
-            if type(key) is bytes:
+            if isinstance(key, bytes):
                 size_bytes += len(key)
                 return accumulator.add(topic, None, (floor(time() * 1000.0), key, value, NO_HEADERS), size_bytes)
         return self._accept(topic, value, key, headers, partition, timestamp_ms)
