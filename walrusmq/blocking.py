@@ -116,17 +116,9 @@ class Blocking(Generic[C]):
         self._loop.close()
 
 
-def made_like(make: Callable[P, C]) -> Callable[Concatenate[Blocking[C], P], None]:
-    """A constructor like the asyncio client's. Listeners run in threads, so they may block."""
-
-    @wraps(make, updated=())
-    def construct(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        kwargs.update(
-            {name: partial(asyncio.to_thread, it) for name, it in kwargs.items() if name in LISTENERS and callable(it)}
-        )
-        self._client = make(*args, **kwargs)
-
-    return construct
+def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
+    """Tell type checkers and editors that a constructor takes the arguments of an asyncio client."""
+    return lambda constructor: constructor
 
 
 def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
@@ -201,7 +193,10 @@ class Producer(Blocking[AsyncProducer]):
     ('visits', 'visits')
     """
 
-    __init__ = made_like(AsyncProducer)  # pyright: ignore[reportAssignmentType]
+    @arguments_of(AsyncProducer)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._client = client.Producer(*args, **kwargs)
+
     send = waiting(AsyncProducer.send)
     enqueue = delivering(AsyncProducer.enqueue)
     send_and_wait = send
@@ -217,7 +212,13 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     [b'Ada']
     """
 
-    __init__ = made_like(AsyncConsumer)  # pyright: ignore[reportAssignmentType]
+    @arguments_of(AsyncConsumer)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        for name in LISTENERS:  # they run in threads, so that they may block
+            if kwargs.get(name) is not None:
+                kwargs[name] = partial(asyncio.to_thread, kwargs[name])
+        self._client = client.Consumer(*args, **kwargs)
+
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)
     seek_to_beginning = waiting(AsyncConsumer.seek_to_beginning)
@@ -288,7 +289,10 @@ class Admin(Blocking[client.Admin]):
     2
     """
 
-    __init__ = made_like(client.Admin)  # pyright: ignore[reportAssignmentType]
+    @arguments_of(client.Admin)
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._client = client.Admin(*args, **kwargs)
+
     ask = waiting(client.Admin.ask)
     list_topics = waiting(client.Admin.list_topics)
     describe_topics = waiting(client.Admin.describe_topics)

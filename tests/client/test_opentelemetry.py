@@ -1,0 +1,53 @@
+from __future__ import annotations
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from opentelemetry.trace import StatusCode
+
+from walrusmq import blocking
+from walrusmq.client import BrokerError, Consumer, Producer
+from walrusmq.opentelemetry import Tracing
+
+
+def recording() -> tuple[TracerProvider, InMemorySpanExporter]:
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    return provider, exporter
+
+
+def test_one_trace_leads_from_the_sender_into_the_handler(bootstrap: str, topic: str) -> None:
+    """The blocking clients run the asyncio ones, and have to carry the context across threads too."""
+    provider, exporter = recording()
+    ours = provider.get_tracer("test")
+    with blocking.Producer(bootstrap, tracer=Tracing(provider)) as producer, ours.start_as_current_span("request"):
+        producer.send(topic, b"x", headers={"traceparent": "stale", "binary": b"\xff", "null": None})
+    with blocking.Consumer(bootstrap, topic, group=topic, tracer=Tracing(provider)) as consumer:
+        consumer.process(lambda _: ours.start_span("query").end(), until="end")
+    spans = {span.name: span for span in exporter.get_finished_spans()}
+    chain = [spans[name] for name in ("request", f"send {topic}", f"process {topic}", "query")]
+    assert [span.parent.span_id for span in chain[1:]] == [span.context.span_id for span in chain[:-1]]
+    assert chain[1].attributes["messaging.kafka.offset"] == 0
+    assert chain[2].attributes["messaging.consumer.group.name"] == topic
+
+
+async def test_a_batch_links_to_the_spans_that_sent_it(bootstrap: str, topic: str) -> None:
+    provider, exporter = recording()
+    async with Producer(bootstrap, tracer=Tracing(provider)) as producer:
+        for _ in range(3):
+            producer.send_nowait(topic, b"x")
+    async with Consumer(bootstrap, topic, tracer=Tracing(provider)) as consumer:
+        await anext(consumer.batches())
+    *sends, receive = exporter.get_finished_spans()
+    assert len(sends) == 3
+    assert [link.context.span_id for link in receive.links] == [span.context.span_id for span in sends]
+
+
+async def test_a_lost_record_marks_its_span_and_still_raises(bootstrap: str) -> None:
+    provider, exporter = recording()
+    with pytest.raises(BrokerError):
+        async with Producer(bootstrap, tracer=Tracing(provider)) as producer:
+            producer.send_nowait("no/slashes", b"x")
+    (span,) = exporter.get_finished_spans()
+    assert (span.status.status_code, span.attributes["error.type"]) == (StatusCode.ERROR, "BrokerError")

@@ -1,0 +1,35 @@
+"""What users' type checkers must infer. mypy and pyright check this file; nothing runs it."""
+
+from typing import assert_type
+
+from walrusmq import Consumer, Producer, Record, blocking
+from walrusmq.client import RecordMetadata
+
+
+def as_text(number: int) -> str:
+    return str(number)
+
+
+async def handle(record: Record[bytes, int]) -> None: ...
+
+
+async def with_asyncio() -> None:
+    async with Producer() as plain, Producer(value_serializer=as_text) as typed:
+        assert_type(await plain.send("t", "text", key=b"bytes"), RecordMetadata)
+        assert_type(await typed.send_nowait("t", 1), RecordMetadata)
+        await plain.send("t", 1)  # type: ignore[arg-type]
+        await typed.send("t", "text")  # type: ignore[arg-type]
+    async with Consumer() as raw, Consumer(value_deserializer=int) as numbers:
+        assert_type((await raw.getone()).value, bytes | None)
+        async for record in numbers:
+            assert_type(record, Record[bytes, int])
+        await numbers.process(handle)
+        await raw.process(handle)  # type: ignore[arg-type]
+
+
+def without_asyncio() -> None:
+    with blocking.Producer("localhost", linger_ms=5) as producer:
+        assert_type(producer.enqueue("t", b"x").result(), RecordMetadata)
+    with blocking.Consumer("localhost", "t") as raw, blocking.Consumer[bytes, int](value_deserializer=int) as numbers:
+        assert_type(raw.getone().value, bytes | None)
+        assert_type(numbers.getone().value, int | None)

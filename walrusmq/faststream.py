@@ -1,0 +1,223 @@
+"""A FastStream broker that runs on WalrusMQ's clients. Needs the extra ``faststream``.
+
+FastStream's Kafka broker already has routers, middlewares, AsyncAPI and a test client. This module keeps all that, and
+replaces only the three aiokafka clients underneath. Each driver here has the methods that FastStream calls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from functools import partial
+from typing import Any
+
+from walrusmq.client import (
+    Admin,
+    BrokerError,
+    Closed,
+    Consumer,
+    Delivery,
+    Producer,
+    Record,
+    RecordMetadata,
+    TopicPartition,
+)
+from walrusmq.protocol.error_codes import ErrorCode
+
+try:
+    import aiokafka.errors
+    import aiokafka.partitioner
+    from faststream.exceptions import SetupError
+    from faststream.kafka import KafkaBroker
+    from faststream.kafka.helpers.admin import AdminService, CreateResult
+except ModuleNotFoundError as error:
+    error.add_note('walrusmq.faststream needs an extra. In a clone of WalrusMQ: pip install ".[faststream]"')
+    raise
+
+__all__ = ["WalrusBroker"]
+
+CONNECTION = ("bootstrap_servers", "client_id", "request_timeout_ms", "ssl_context")
+PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer")
+CONSUMER = (
+    "group_instance_id",
+    "key_deserializer",
+    "value_deserializer",
+    "enable_auto_commit",
+    "auto_commit_interval_ms",
+    "session_timeout_ms",
+    "heartbeat_interval_ms",
+)
+"""Options that have the same name and meaning in FastStream and in the clients."""
+UNKNOWN = -1
+
+
+class WalrusBroker(KafkaBroker):
+    """Takes the place of ``faststream.kafka.KafkaBroker``, with the same arguments, for any Kafka broker."""
+
+    async def _connect(self) -> Callable[..., Any]:
+        options = self._connection_kwargs
+        _refuse("transactions", options["transactional_id"])
+        _refuse("a custom partitioner", type(options["partitioner"]) is not aiokafka.partitioner.DefaultPartitioner)
+        _refuse("SASL", options.get("sasl_mechanism"))
+        connection = _pick(options, CONNECTION)
+        if options.get("security_protocol", "").endswith("SSL"):
+            connection.setdefault("ssl_context", ssl.create_default_context())
+        config: Any = self.config.broker_config
+        if not config.consumer_only:
+            acks = options["acks"] if options["acks"] in (0, 1) else "all"
+            producer = ProducerDriver(Producer(**connection, **_pick(options, PRODUCER), acks=acks))
+            await config.producer.connect(producer, config.fd_config._serializer, config.broker_codec)
+            config.admin = AdminDriver()
+            await config.admin.connect(**connection)
+        builder = config.builder = partial(ConsumerDriver, connection)
+        return builder
+
+
+class AdminDriver(AdminService):
+    """Creates the topics of subscribers."""
+
+    admin_client: Any
+
+    async def connect(self, **connection_kwargs: Any) -> None:
+        self.admin_client = Admin(**connection_kwargs)
+        await self.admin_client.start()
+
+    async def create_topics(self, topics: list[Any]) -> list[CreateResult]:
+        return [CreateResult(topic.name, await self._create(topic)) for topic in topics]
+
+    async def _create(self, topic: Any) -> BrokerError | None:
+        """Return a refusal, which FastStream logs."""
+        try:
+            await self.admin_client.create_topic(
+                topic.name, partitions=topic.num_partitions, replication_factor=topic.replication_factor
+            )
+        except BrokerError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                return error
+        return None
+
+
+class Bundle:
+    """The messages of one ``publish_batch``."""
+
+    def __init__(self) -> None:
+        self.messages: list[dict[str, Any]] = []
+
+    def append(self, *, timestamp: int | None, **message: Any) -> bool:
+        self.messages.append({**message, "timestamp_ms": timestamp})
+        return True
+
+
+class ProducerDriver:
+    """Publishes."""
+
+    def __init__(self, producer: Producer[Any, Any]) -> None:
+        self._producer = producer
+        self._closed = False  # FastStream reads this, and drops the driver when it stops
+        self.start, self.stop, self.flush, self.send = producer.start, producer.close, producer.flush, producer.enqueue
+        self.create_batch = Bundle
+
+    async def send_batch(self, bundle: Bundle, topic: str, *, partition: int | None) -> asyncio.Future[Any]:
+        deliveries = [await self._producer.enqueue(topic, partition=partition, **each) for each in bundle.messages]
+        return asyncio.create_task(_first_of_all(deliveries))
+
+
+async def _first_of_all(deliveries: list[Delivery]) -> RecordMetadata | None:
+    return next(iter([await each for each in deliveries]), None)
+
+
+class ConsumerDriver:
+    """Reads for one subscriber."""
+
+    def __init__(self, connection: dict[str, Any], **options: Any) -> None:
+        _refuse('isolation_level="read_committed"', options["isolation_level"] == "read_committed")
+        _refuse('auto_offset_reset="none"', options["auto_offset_reset"] == "none")
+        self._options: dict[str, Any] = (
+            connection
+            | _pick(options, CONSUMER)
+            | {
+                "group": options["group_id"],
+                "auto_offset_reset": options["auto_offset_reset"],
+                "assignors": [each.name for each in options["partition_assignment_strategy"]],
+                "rebalance_timeout_ms": options["rebalance_timeout_ms"] or options["max_poll_interval_ms"],
+                "unreachable_timeout_ms": None,  # FastStream can't replace a consumer that has given up
+            }
+        )
+        self._max_records = options["max_poll_records"]
+        self._topics: list[str] = []
+        self._partitions: list[TopicPartition] = []
+        self._consumer: Consumer[Any, Any] = Consumer()
+
+    def subscribe(self, topics: list[str], pattern: str | None = None, listener: Any = None) -> None:
+        _refuse("pattern", pattern)
+        self._topics = topics
+        if type(listener).__module__.startswith("faststream."):  # its wrapper logs aiokafka's private state
+            listener = getattr(listener, "listener", None)
+        if listener is not None:
+            self._options.update(on_assigned=listener.on_partitions_assigned, on_revoked=listener.on_partitions_revoked)
+
+    def assign(self, partitions: list[TopicPartition]) -> None:
+        _refuse("partitions together with group_id", self._options["group"])
+        self._partitions = partitions
+
+    async def start(self) -> None:
+        self._consumer = Consumer(self._options.pop("bootstrap_servers"), *self._topics, **self._options)
+        await self._consumer.start()
+        if self._partitions:
+            await self._consumer.assign(self._partitions)
+
+    async def getone(self) -> Any:
+        with _aiokafka_errors():
+            return _converted(await self._consumer.getone())
+
+    async def getmany(self, timeout_ms: float, max_records: int | None) -> dict[TopicPartition, list[Any]]:
+        with _aiokafka_errors():
+            found = await self._consumer.getmany(timeout_ms=timeout_ms, max_records=max_records or self._max_records)
+        return {where: list(map(_converted, records)) for where, records in found.items()}
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        with contextlib.suppress(Closed):
+            async for record in self._consumer:
+                yield _converted(record)
+
+    def seek(self, partition: TopicPartition, offset: int) -> None:
+        self._consumer.seek(partition, offset)
+
+    def __getattr__(self, name: str) -> Any:
+        """``commit``, ``stop``, ``pause`` and the rest need no translation."""
+        return getattr(self._consumer, name)
+
+
+@contextlib.contextmanager
+def _aiokafka_errors() -> Iterator[None]:
+    """FastStream logs these and waits before it tries again. After any other error it would retry in a busy loop."""
+    try:
+        yield
+    except Closed as error:
+        raise aiokafka.errors.ConsumerStoppedError from error
+    except Exception as error:
+        raise aiokafka.errors.KafkaError(str(error)) from error
+
+
+def _converted(record: Record[Any, Any]) -> Any:
+    key_bytes, value_bytes = (len(each) if isinstance(each, bytes) else UNKNOWN for each in (record.key, record.value))
+    fields = record._asdict()
+    fields["headers"] = [(name, value or b"") for name, value in record.headers]  # FastStream can't parse a null
+    return aiokafka.ConsumerRecord(
+        **fields,
+        timestamp_type=UNKNOWN,
+        checksum=None,
+        serialized_key_size=key_bytes,
+        serialized_value_size=value_bytes,
+    )
+
+
+def _pick(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
+    return {name: options[name] for name in names if options.get(name) is not None}
+
+
+def _refuse(feature: str, is_wanted: object) -> None:
+    if is_wanted:
+        raise SetupError(f"WalrusBroker doesn't support {feature}: use faststream.kafka.KafkaBroker for that")
