@@ -178,7 +178,6 @@ def plan(kind: str, topics: list[str], count: int) -> dict[str, tuple[Work, Load
         "consume, 1 topic": (consume, load),
         f"consume from 1 of {len(topics):,} topics": (consume, Load(topics, load.records)),
         "produce to each topic in turn": (produce, spread),
-        "the same with confluent-kafka": (produce_with_confluent, spread),
     }
 
 

@@ -270,9 +270,8 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         with ThreadPoolExecutor(concurrency) as threads:
 
             async def in_thread(record: Record[K, V]) -> None:
-                await asyncio.get_running_loop().run_in_executor(
-                    threads, contextvars.copy_context().run, handle, record
-                )
+                context = contextvars.copy_context()
+                await asyncio.wrap_future(threads.submit(lambda: context.run(handle, record)))
 
             work = self._client.process(
                 in_thread, concurrency=concurrency, order=order, retries=retries, dead_letter=dead_letter, until=until

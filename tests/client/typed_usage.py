@@ -33,3 +33,4 @@ def without_asyncio() -> None:
     with blocking.Consumer("localhost", "t") as raw, blocking.Consumer[bytes, int](value_deserializer=int) as numbers:
         assert_type(raw.getone().value, bytes | None)
         assert_type(numbers.getone().value, int | None)
+    blocking.Admin(no_such_setting=1)  # type: ignore[call-arg]
