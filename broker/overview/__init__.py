@@ -4,5 +4,5 @@ Every node can answer for the cluster. It knows the metadata, and asks the other
 partitions and groups (`activity`). Nothing here runs unless a page is requested.
 """
 
-PATHS = ("/", "/overview.js", "/overview.css", "/live", "/records", "/metrics/kafka")
+PATHS = ("/", "/overview.js", "/overview.css", "/uplot.js", "/uplot.css", "/live", "/records", "/metrics/kafka")
 """The paths that this package serves on ``http.listen``."""

@@ -38,6 +38,8 @@ STATIC = {
         ("/", "index.html", "text/html"),
         ("/overview.js", "overview.js", "text/javascript"),
         ("/overview.css", "overview.css", "text/css"),
+        ("/uplot.js", "vendor/uPlot.iife.min.js", "text/javascript"),
+        ("/uplot.css", "vendor/uPlot.min.css", "text/css"),
     )
 }
 """Body and content type by path."""

@@ -4,7 +4,7 @@ groups:
     rules:
       - alert: WalrusNodeDown
         expr: up{job="walrusmq"} == 0
-        for: 1m
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} doesn't answer."
@@ -12,22 +12,22 @@ groups:
 
       - alert: WalrusNodeNotReady
         expr: walrus_ready == 0
-        for: 1m
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} runs, but serves no clients."
           description: "http://{{ $labels.instance }}/readyz says why."
 
       - alert: WalrusNoController
-        expr: sum(walrus_raft_leader) == 0
-        for: 1m
+        expr: sum by (job) (walrus_raft_leader) == 0
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: "The cluster has no controller."
           description: "A majority of the nodes must be up and reach each other on internal.listen. Start those that are down."
 
       - alert: WalrusSegmentsUnavailable
-        expr: sum by (topic) (walrus_topic_segments{state="unavailable"}) > 0
+        expr: sum by (job, topic) (walrus_topic_segments{state="unavailable"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -41,6 +41,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} refuses writes."
           description: "Look at the node's log and at the kernel's. If the disk is full, make room: writes go on by themselves."
 
+      # With less than 64 MB, a node takes no new segments.
+      - alert: WalrusDiskFull
+        expr: walrus_disk_free_bytes < 64 * 2^20
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full."
+          description: "Make room, and writes resume by themselves. The Node board shows whether segments or other files filled it."
+
       - alert: WalrusDiskAlmostFull
         expr: walrus_disk_free_bytes / walrus_disk_size_bytes < 0.1
         for: 5m
@@ -49,6 +57,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} has only {{ humanizePercentage $value }} left."
           description: "Lower retention.ms or retention.bytes of large topics, or add a node: new segments go there too."
 
+      # An early sign for the boards. Don't page anybody for it.
+      - alert: WalrusConsumerGroupFallingBehind
+        expr: walrus_consumergroup_lag_seconds > 30
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}."
+          description: "If it doesn't catch up, check its members on the board Clients and groups."
+
       - alert: WalrusConsumerGroupBehind
         expr: walrus_consumergroup_lag_seconds > 300
         for: 5m
@@ -56,6 +72,14 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}."
           description: "See whether its consumers run (`walrusmq groups describe {{ $labels.consumergroup }}`). If they do, add more of them."
+
+      - alert: WalrusClusterMetricsMissing
+        expr: up{job="walrusmq-cluster"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} doesn't serve /metrics/kafka, so the alerts for lag and segments can't fire."
+          description: "Scrape a live node, or a name that leads to any of them."
 
       - alert: WalrusNodeOverloaded
         expr: walrus_event_loop_lag_max_seconds > 0.5

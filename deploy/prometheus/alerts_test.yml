@@ -6,6 +6,7 @@ tests:
     input_series:
       - {series: 'up{job="walrusmq", instance="one"}', values: "1x40"}
       - {series: 'up{job="walrusmq", instance="two"}', values: "0x40"}
+      - {series: 'up{job="walrusmq-cluster", instance="two"}', values: "0x40"}
       - {series: 'walrus_ready{instance="one"}', values: "1x40"}
       - {series: 'walrus_ready{instance="two"}', values: "0x40"}
       - {series: 'walrus_topic_segments{state="sealed", topic="orders"}', values: "7x40"}
@@ -15,10 +16,10 @@ tests:
       - {series: 'walrus_failed_fsyncs_total{instance="one"}', values: "0x40"}
       - {series: 'walrus_failed_writes_total{instance="two"}', values: "0+1x40"}
       - {series: 'walrus_failed_fsyncs_total{instance="two"}', values: "0x40"}
-      - {series: 'walrus_disk_free_bytes{instance="one"}', values: "50x40"}
-      - {series: 'walrus_disk_size_bytes{instance="one"}', values: "100x40"}
-      - {series: 'walrus_disk_free_bytes{instance="two"}', values: "5x40"}
-      - {series: 'walrus_disk_size_bytes{instance="two"}', values: "100x40"}
+      - {series: 'walrus_disk_free_bytes{instance="one"}', values: "5e8x40"}
+      - {series: 'walrus_disk_size_bytes{instance="one"}', values: "1e9x40"}
+      - {series: 'walrus_disk_free_bytes{instance="two"}', values: "5e7x40"}
+      - {series: 'walrus_disk_size_bytes{instance="two"}', values: "1e9x40"}
       - {series: 'walrus_consumergroup_lag_seconds{consumergroup="billing", topic="orders"}', values: "2x40"}
       - {series: 'walrus_consumergroup_lag_seconds{consumergroup="search", topic="orders"}', values: "600x40"}
       - {series: 'walrus_event_loop_lag_max_seconds{instance="one"}', values: "0.01x40"}
@@ -36,6 +37,9 @@ tests:
           - {labels: '{alertname="WalrusDiskAlmostFull"}', value: 1}
           - {labels: '{alertname="WalrusConsumerGroupBehind"}', value: 1}
           - {labels: '{alertname="WalrusNodeOverloaded"}', value: 1}
+          - {labels: '{alertname="WalrusDiskFull"}', value: 1}
+          - {labels: '{alertname="WalrusConsumerGroupFallingBehind"}', value: 1}
+          - {labels: '{alertname="WalrusClusterMetricsMissing"}', value: 1}
       - expr: ALERTS{alertstate="firing", alertname="WalrusNoController"}
         eval_time: 15m
         exp_samples:
@@ -48,3 +52,12 @@ tests:
             exp_annotations:
               summary: "search is 10m 0s behind in orders."
               description: "See whether its consumers run (`walrusmq groups describe search`). If they do, add more of them."
+
+  # A restart wakes nobody.
+  - interval: 15s
+    input_series:
+      - {series: 'up{job="walrusmq", instance="one"}', values: "1x3 0 1x20"}
+      - {series: 'walrus_ready{instance="one"}', values: "1x3 stale 0 1x19"}
+      - {series: 'walrus_raft_leader{instance="two"}', values: "1x3 0 1x20"}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[5m])', eval_time: 5m, exp_samples: []}

@@ -1,8 +1,9 @@
 # Scrapes the nodes of deploy/compose.yaml. The jobs are those of prometheus.yml.
 global:
   scrape_interval: 15s
+  evaluation_interval: 5s
 
-rule_files: ["alerts.yml"]
+rule_files: ["alerts.yml", "recording.yml"]
 
 scrape_configs:
   - job_name: walrusmq

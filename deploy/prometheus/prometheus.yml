@@ -2,8 +2,9 @@
 # docs/metrics.md lists what it finds.
 global:
   scrape_interval: 15s
+  evaluation_interval: 5s
 
-rule_files: ["alerts.yml"]
+rule_files: ["alerts.yml", "recording.yml"]
 
 scrape_configs:
   # Each node tells of itself: list all of them.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 import time
 import urllib.error
@@ -14,6 +13,7 @@ import pytest
 from confluent_kafka.admin import AdminClient
 from support.broker_process import PATIENCE_S, BrokerProcess
 from support.raw_client import RawClient, produce_request
+from support.small_disk import mounted_small_disk
 from support.topics import make_topic
 
 from walrusmq.protocol.errors import ErrorCode
@@ -35,13 +35,8 @@ pytestmark = [
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A folder on a disk of 64 MB."""
-    folder = tmp_path / "disk"
-    folder.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", f"size={DISK}", "tmpfs", str(folder)]
-    if subprocess.run(mount, capture_output=True, check=False).returncode:
-        pytest.skip("may not mount here")
-    yield folder
-    subprocess.run(["umount", "--lazy", str(folder)], check=True)
+    with mounted_small_disk(tmp_path / "disk", DISK) as folder:
+        yield folder
 
 
 @pytest.fixture

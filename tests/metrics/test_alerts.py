@@ -18,7 +18,8 @@ ALERTS = (FOLDER / "alerts.yml").read_text()
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool here")
 @pytest.mark.parametrize(
-    "check", [["check", "config", "prometheus.yml", "compose.yml"], ["test", "rules", "alerts_test.yml"]]
+    "check",
+    [["check", "config", "prometheus.yml", "compose.yml"], ["test", "rules", "alerts_test.yml", "recording_test.yml"]],
 )
 def test_promtool_loads_the_files_and_each_alert_fires_for_what_it_is_for(check: list[str]) -> None:
     done = subprocess.run(["promtool", *check], cwd=FOLDER, capture_output=True, text=True, check=False)

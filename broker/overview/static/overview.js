@@ -6,6 +6,7 @@ const HISTORY_SECONDS = 300
 const RATE_SECONDS = 5
 const RETRY_MS = 2000
 const COLOURS = 8
+const LAG_COLOURS = ["#9461cf", "#d5507c", "#2f9fc2", "#a3961c", "#8a7360"]  // one for each group in the chart
 
 const $ = id => document.getElementById(id)
 
@@ -430,7 +431,7 @@ function drawHealth() {
   const { problems, warnings, nodes, topics } = cluster
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
   const partitions = sum([...topics.values()].filter(topic => !topic.internal).map(topic => topic.partitions))
-  const well = `All is well: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
+  const well = `${warnings.length ? "Serving clients" : "All is well"}: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
   const lines = [...problems.map(text => ["bad", text]), ...warnings.map(text => ["warn", text])]
   if (!problems.length) lines.unshift(["good", well])
   const told = lines.map(([, text]) => text).join("\n")
@@ -501,6 +502,36 @@ function drawGroups() {
   else $("groups").replaceChildren(make("p", { className: "empty" }, "No consumer group has committed anything yet."))
   $("more-groups").textContent = cluster.groupsLeftOut ? `${plural(cluster.groupsLeftOut, "more group")}: \`walrusmq groups list\` has all.` : ""
   drawGroup()
+  drawLag(groups.slice(0, LAG_COLOURS.length).map(({ name }) => name).sort())
+}
+
+let lagChart = null
+
+/** The lag of these groups over the last minutes. */
+function drawLag(names) {
+  $("lag").hidden = !names.length
+  if (!names.length) return
+  const place = $("lag-chart"), shape = JSON.stringify([names, place.clientWidth])
+  const data = uPlot.join(names.map(name => [0, 1].map(column => cluster.groups.get(name).lag.points.map(point => point[column]))))
+  if (place.dataset.shape === shape) return lagChart.setData(data)
+  place.dataset.shape = shape
+  lagChart?.destroy()
+  const themed = name => () => getComputedStyle(place).getPropertyValue(name)
+  const axis = { stroke: themed("--quiet"), grid: { stroke: themed("--line"), width: 1 }, ticks: { show: false } }
+  const clock = time => new Date(time * 1000).toLocaleTimeString("en-GB")
+  // The legend has the values under the pointer, or else the latest.
+  const value = format => (chart, _, series, at) => format(chart.data[series]?.at(at ?? -1) ?? 0)
+  lagChart = new uPlot({
+    width: place.clientWidth,
+    height: 170,
+    cursor: { y: false, drag: { x: false } },
+    scales: {
+      x: { range: (_, first) => [Math.min(first, cluster.time - 60), cluster.time] },
+      y: { range: (_, low, high) => [0, Math.max(10, 1.1 * high)] },
+    },
+    axes: [{ ...axis, size: 28, space: 100, values: (_, ticks) => ticks.map(clock) }, { ...axis, values: (_, ticks) => ticks.map(short) }],
+    series: [{ value: value(clock) }, ...names.map((label, at) => ({ label, stroke: LAG_COLOURS[at], width: 2, points: { show: false }, value: value(short) }))],
+  }, data, place)
 }
 
 let chosenGroup = null

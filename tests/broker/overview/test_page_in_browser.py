@@ -2,58 +2,60 @@
 
 from __future__ import annotations
 
-import asyncio
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
-from support.browser import CHROMIUM, Browser, browser
-from support.embedded import Wire, create_topic
-from support.embedded_clusters import leading, put, roll, three_nodes
+from support.broker_process import installed_command
+from support.browser import CHROMIUM, browser_page
+from support.clusters import cluster, eventually
 
-from walrusmq.broker.node import Node
+from walrusmq.blocking import Admin, Producer
 
-pytestmark = [
-    pytest.mark.asyncio,
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium")]
+
+HOSTILE = "<img src=x onerror=alert(1)>"
 
 
-async def test_the_page_shows_segments_travel_and_a_node_that_is_down(tmp_path: Path) -> None:
-    """All in one, since a browser takes seconds to start. It starts first: that would hold up the nodes' event loop."""
-    with browser(tmp_path / "profile") as page:
+def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: Path) -> None:
+    """All in one, since a browser takes seconds to start."""
+    with cluster(tmp_path, 3, settings={"lease.ms": 10_000}) as nodes, browser_page() as page:
 
-        async def until(expression: str) -> None:
-            await asyncio.to_thread(page.until, expression)
+        def see(selector: str, text: str = "") -> None:
+            page.locator(selector, has_text=text).first.wait_for()
 
-        async with three_nodes(tmp_path) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                await create_topic(wire, "orders", 2)
-            await put(nodes, "orders", b"one", b"two")
-            leader = leading(nodes, "orders").node_id
-            await asyncio.to_thread(_open, page, nodes[0])
-            await until("document.querySelector('#health').innerText == 'All is well: 3 nodes, 2 partitions.'")
-            await until("document.querySelectorAll('.segment').length == 2")
+        bootstrap = nodes.bootstrap
+        with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
+            admin.create_topic("orders")
+            producer.send("orders", HOSTILE, timestamp_ms=int(time.time() - 7200) * 1000)
+        page.goto(f"http://{nodes.nodes[1].http}/")
+        see("#health", "3 nodes, 1 partition.")
+        leader = page.inner_text(".segment.open")
 
-            await roll(nodes, "orders", leader % 3 + 1)
-            await until("document.querySelectorAll('.segment').length == 3")
-            await until(f"document.querySelectorAll('.segment')[1].innerText == '{leader % 3 + 1}'")
+        subprocess.run([*installed_command(), "rollover", "orders", "--bootstrap", bootstrap], check=True)
+        see(".segment + .segment.open")
+        page.focus(".strip")
+        page.keyboard.press("ArrowLeft")
+        page.keyboard.press("ArrowLeft")
+        see("#facts", f"orders/0, segment 1: sealed, on node {leader}. 1 record,")
 
-            await asyncio.to_thread(_walk_with_keys, page)
-            facts = f"orders/0, segment 1: sealed, on node {leader}. 2 records,"
-            await until(f"document.querySelector('#facts').innerText.startsWith('{facts}')")
+        page.press(".topic h3 button", "Enter")
+        see(".records", HOSTILE)
+        see(".command", "walrusmq consume orders")
 
-            await nodes[2].stop()
-            await until("document.querySelector('#health .bad')?.innerText.startsWith('Node 3 is down')")
-            assert page.complaints == []
+        with Admin(bootstrap) as admin:
+            admin.reset_group(HOSTILE, "earliest", "orders")
+        see("#health .warn", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
+        see("#lag-chart .u-legend", HOSTILE)
+        assert page.locator("img").count() == 0
 
+        background = "getComputedStyle(document.body).backgroundColor"
+        light = page.evaluate(background)
+        page.emulate_media(color_scheme="dark")
+        assert page.evaluate(background) != light
+        page.set_viewport_size({"width": 360, "height": 740})
+        eventually(lambda: page.evaluate("document.documentElement.scrollWidth") <= 360)
 
-def _open(page: Browser, node: Node) -> None:
-    page.show(1280, 900)
-    page.open("http://{}:{}/".format(*node.http_address))
-
-
-def _walk_with_keys(page: Browser) -> None:
-    page.evaluate("document.querySelector('.strip').focus()")
-    page.press("ArrowLeft")
-    page.press("ArrowLeft")
+        nodes.nodes[3].stop()
+        see("#health .bad", "Node 3 is down")

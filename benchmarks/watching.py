@@ -1,0 +1,77 @@
+"""What it costs to watch a node with 2,000 partitions: ``python -m benchmarks.watching``.
+
+All partitions get records between two looks, and a consumer group is behind in all of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from statistics import mean
+
+from walrusmq import Admin, Producer
+from walrusmq.broker.node import Node
+from walrusmq.broker.settings import Settings
+
+TOPICS = [f"topic-{number}" for number in range(20)]
+PARTITIONS = 100
+ROUNDS = 10
+SCRAPE_INTERVAL_S = 15
+
+
+async def measure(node: Node, producer: Producer) -> None:
+    async def write() -> None:
+        for topic in TOPICS:
+            await asyncio.gather(*(producer.send(topic, b"x", partition=index) for index in range(PARTITIONS)))
+
+    async def cpu_s(look: Callable[[], Awaitable[object]]) -> float:
+        """The mean of a look. The first is left out, since it imports code."""
+        taken = []
+        for _ in range(ROUNDS + 1):
+            await write()
+            began = time.process_time()
+            await look()
+            taken.append(time.process_time() - began)
+        return mean(taken[1:])
+
+    async def get(path: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader, writer = await asyncio.open_connection(*node.http_address, limit=1 << 24)
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+        assert b" 200 " in await reader.readline()
+        return reader, writer
+
+    async def scrape() -> None:
+        for path in ("/metrics", "/metrics/kafka"):
+            reader, writer = await get(path)
+            await reader.read()
+            writer.close()
+
+    scrape_s = await cpu_s(scrape)
+    print(f"a scrape of both pages: {scrape_s * 1000:.0f} ms, or {scrape_s / SCRAPE_INTERVAL_S:.2%} of a core")
+    idle_s = await cpu_s(lambda: asyncio.sleep(1))
+    _, viewer = await get("/live")
+    watched_s = await cpu_s(lambda: asyncio.sleep(1))
+    viewer.close()
+    print(f"an open page: {watched_s - idle_s:.2%} of a core, beside {idle_s:.2%} without it")
+
+
+async def main() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        ports = dict.fromkeys(("listen", "internal.listen", "http.listen"), "127.0.0.1:0")
+        async with (
+            Node(Settings.load(ports | {"data.dir": folder, "fsync": "never"})) as node,
+            Admin(node.bootstrap_servers) as admin,
+            Producer(node.bootstrap_servers) as producer,
+        ):
+            for topic in TOPICS:
+                await admin.create_topic(topic, partitions=PARTITIONS)
+            await admin.reset_group("behind", "earliest", *TOPICS)
+            await measure(node, producer)
+        while node.is_stuck:  # syncing 2,000 logs may take longer than a stop waits
+            await node.stop()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -1,0 +1,423 @@
+"""What the dashboards show. ``python deploy/grafana/generate.py`` writes them, and ``--check`` only compares."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from panels import BY_NODE, NODES, bars, board, graph, number, one_of, some_of, stack, timeline
+
+FOLDER = Path(__file__).with_name("dashboards")
+
+# Label matchers. Each node tells of itself in the job $nodes, and one tells of the whole cluster in the job $cluster.
+ALL = 'job="$nodes"'
+ONE = f'{ALL}, instance="$instance"'
+CLUSTER = 'job="$cluster"'
+TOPIC = 'topic=~"$topic", topic!="__consumer_offsets"'
+GROUP = f'{CLUSTER}, consumergroup=~"$group"'
+PRODUCE = 'api="Produce"'
+
+NODES_JOB = one_of("nodes", "Nodes job", "walrus_ready", "job")
+CLUSTER_JOB = one_of("cluster", "Cluster job", "walrus_metrics_left_out", "job")
+IN_TOPIC = "{{consumergroup}} in {{topic}}"
+PHASES = {"handling": "blue", "waiting": "yellow", "disk": "purple", "sending": "green"}
+SEGMENT_STATES = {"open": "green", "sealed": "blue", "unavailable": "red"}
+#: Graphs of topics and groups show the largest ones.
+TOP = 15
+
+
+def of(metric: str, *matchers: str) -> str:
+    return f"{metric}{{{', '.join(matchers)}}}"
+
+
+def total(metric: str, *matchers: str, by: str = "") -> str:
+    return _sum(of(metric, *matchers), by)
+
+
+def rate(metric: str, *matchers: str, by: str = "") -> str:
+    return _sum(f"rate({of(metric, *matchers)}[$__rate_interval])", by)
+
+
+def per_minute(metric: str, *matchers: str, by: str = "") -> str:
+    return f"60 * {rate(metric, *matchers, by=by)}"
+
+
+def commonest(metric: str, *matchers: str, by: str) -> str:
+    """The rates of the five series that grew most in the whole time range."""
+    in_range = _sum(f"increase({of(metric, *matchers)}[$__range] @ end())", by)
+    return f"{rate(metric, *matchers, by=by)} and topk(5, {in_range} > 0)"
+
+
+def growth(gauge: str, *matchers: str, by: str) -> str:
+    """Per second. ``rate`` would show a huge spike when somebody resets a group."""
+    return _sum(f"clamp_min(deriv({of(gauge, *matchers)}[$__rate_interval]), 0)", by)
+
+
+def quantile(share: float, histogram: str, *matchers: str, by: str = "") -> str:
+    return f"histogram_quantile({share}, {rate(f'{histogram}_bucket', *matchers, by=f'le, {by}' if by else 'le')})"
+
+
+def mean(histogram: str, *matchers: str, by: str = "") -> str:
+    return f"{rate(f'{histogram}_sum', *matchers, by=by)} / {rate(f'{histogram}_count', *matchers, by=by)}"
+
+
+def top(query: str) -> str:
+    return f"topk({TOP}, {query})"
+
+
+def by_node(query: str) -> dict[str, str]:
+    """Name the series of each instance after its node."""
+    return {BY_NODE: f"({query}) * on (instance) group_left (node_id) {of('walrus_node_info', ALL)}"}
+
+
+def disk_used(matcher: str) -> str:
+    return f"1 - {of('walrus_disk_free_bytes', matcher)} / {of('walrus_disk_size_bytes', matcher)}"
+
+
+def _sum(query: str, by: str) -> str:
+    return f"sum by ({by}) ({query})" if by else f"sum({query})"
+
+
+def cluster() -> str:
+    up, lag = of("up", ALL), of("walrus_consumergroup_lag_seconds", CLUSTER)
+    unavailable = of("walrus_segments", ALL, 'state="unavailable"')
+    alerts = of("ALERTS", 'alertname=~"Walrus.*"', 'alertstate="firing"', 'job=~"$nodes|$cluster"')
+    return board(
+        "cluster",
+        "Cluster",
+        [NODES_JOB, CLUSTER_JOB],
+        [
+            number("Nodes ready", "Nodes that serve clients.", total("walrus_ready", ALL)),
+            number("Nodes down", "Nodes that Prometheus can't reach.", f"sum(1 - {up})", bad_from=1),
+            number("Unavailable segments", "Their nodes are down.", f"max({unavailable})", bad_from=1),
+            number("Fullest disk", "Writes fail at 100%.", f"max({disk_used(ALL)})", "percentunit", bad_from=0.9),
+            number("Largest lag", "The age of the oldest unread record.", f"max({lag})", "s", bad_from=30),
+            number("Records per second", "Appended on all nodes.", rate("walrus_entries_appended_total", ALL)),
+        ],
+        [
+            timeline(
+                "Nodes",
+                "If a node isn't ready, its /readyz says why.",
+                {"{{instance}}": f"{of('walrus_ready', ALL)} * (1 + {of('walrus_raft_leader', ALL)}) + 1 or {up}"},
+                {0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green"), 3: ("controller", "blue")},
+            ),
+            timeline(
+                "Alerts",
+                "Each alert's description says what to do.",
+                {"{{alertname}}": f"max by (alertname) ({alerts})"},
+                {1: ("firing", "red")},
+            ).no_value("None"),
+        ],
+        [
+            stack(
+                "Records per second",
+                "Rollovers spread the load over the nodes.",
+                by_node(rate("walrus_entries_appended_total", ALL, by="instance")),
+            ),
+            graph(
+                "Network",
+                "Consumers of segments on other nodes cause most traffic between nodes.",
+                {
+                    "from clients": rate("walrus_bytes_received_total", ALL),
+                    "to clients": rate("walrus_bytes_sent_total", ALL),
+                    "between nodes": rate("walrus_internal_bytes_sent_total", ALL),
+                },
+                "Bps",
+            ),
+            graph(
+                "Produce latency, 99th percentile",
+                "The Node board shows where the time goes.",
+                by_node(quantile(0.99, "walrus_request_duration_seconds", ALL, PRODUCE, by="instance")),
+                "s",
+            ),
+        ],
+        [
+            graph("Consumer lag", "The age of the oldest unread record.", {IN_TOPIC: top(lag)}, "s"),
+            graph("Disk used", "The whole disk of each data folder.", by_node(disk_used(ALL)), "percentunit").max(1),
+            graph(
+                "CPU",
+                "A node can use little more than one core. Add a node before it gets there.",
+                by_node(rate("process_cpu_seconds_total", ALL, by="instance")),
+                "percentunit",
+            ),
+        ],
+        [
+            stack("Partitions led", "Open segments on each node.", by_node(of("walrus_partitions_led", ALL))),
+            stack(
+                "Stored",
+                "The size of each node's segments.",
+                by_node(total("walrus_held_bytes", ALL, by="instance")),
+                "decbytes",
+            ),
+            graph(
+                "Metadata log, per minute",
+                "Each rollover is a commit. Elections should be rare.",
+                {
+                    "commits": f"60 * max({growth('walrus_raft_commit_index', ALL, by='instance')})",
+                    "elections": per_minute("walrus_raft_elections_total", ALL),
+                },
+                colours={"elections": "red"},
+            ),
+        ],
+    )
+
+
+def topics() -> str:
+    partitions = of("kafka_topic_partitions", CLUSTER, TOPIC)
+    chosen = some_of("topic", "Topic", of("kafka_topic_partitions", CLUSTER, 'topic!="__consumer_offsets"'), "topic")
+    return board(
+        "topics",
+        "Topics and segments",
+        [NODES_JOB, CLUSTER_JOB, chosen],
+        [
+            number("Topics", "Without the internal one.", f"count({partitions})"),
+            number("Partitions", "Each has one open segment.", f"sum({partitions})"),
+            number("Segments", "Open and sealed.", total("walrus_topic_segments", CLUSTER, TOPIC)),
+            number(
+                "Partitions offline",
+                "Their leader is down, so they can't be written.",
+                total("kafka_cluster_partition_underminisr", CLUSTER, TOPIC),
+                bad_from=1,
+            ),
+            number("Records", "Compacted records still count.", total("walrus_topic_entries", CLUSTER, TOPIC)),
+            number("Stored", "On all nodes.", total("walrus_topic_size_bytes", CLUSTER, TOPIC), "decbytes"),
+        ],
+        [
+            timeline(
+                "Who leads each partition",
+                "Each rollover moves a partition to the next node, unless its topic is compacted.",
+                {
+                    "{{topic}}/{{partition}}": f"max by (topic, partition) ({of('kafka_topic_partition_leader', CLUSTER, TOPIC)})"
+                },
+                NODES,
+                height=9,
+            ).per_page(20),
+        ],
+        [
+            stack(
+                "Records per second",
+                "Appended on all nodes.",
+                {"{{topic}}": top(rate("walrus_topic_entries_appended_total", ALL, TOPIC, by="topic"))},
+            ),
+            stack(
+                "Rollovers per minute",
+                "Why segments were sealed, in all topics.",
+                {"{{reason}}": "60 * " + commonest("walrus_segment_rollovers_total", ALL, by="reason")},
+            ).no_value("None"),
+            graph(
+                "Lease transitions per minute",
+                "A rollover revokes one lease and grants another. Leases expire when a node loses the controller.",
+                {"{{kind}}": per_minute("walrus_lease_transitions_total", ALL, by="kind")},
+                colours={"granted": "green", "revoked": "blue", "expired": "red"},
+            ),
+        ],
+        [
+            stack(
+                "Bytes per second",
+                "Appended on all nodes.",
+                {"{{topic}}": top(rate("walrus_topic_bytes_appended_total", ALL, TOPIC, by="topic"))},
+                "Bps",
+            ),
+            graph(
+                "Segments by state",
+                "A segment is unavailable while its node is down.",
+                {"{{state}}": total("walrus_topic_segments", CLUSTER, TOPIC, by="state")},
+                colours=SEGMENT_STATES,
+            ),
+            graph(
+                "Space freed",
+                "In all topics.",
+                {
+                    "retention": rate("walrus_retention_removed_bytes_total", ALL),
+                    "compaction": rate("walrus_compaction_removed_bytes_total", ALL),
+                },
+                "Bps",
+            ),
+            bars(
+                "Largest topics",
+                "Lower their retention if a disk fills up.",
+                {"{{topic}}": top(total("walrus_topic_size_bytes", CLUSTER, TOPIC, by="topic"))},
+                "decbytes",
+            ),
+        ],
+    )
+
+
+def clients() -> str:
+    members, lag = of("kafka_consumergroup_members", GROUP), of("walrus_consumergroup_lag_seconds", GROUP)
+    chosen = some_of("group", "Group", of("kafka_consumergroup_members", CLUSTER), "consumergroup")
+    return board(
+        "clients",
+        "Clients and groups",
+        [NODES_JOB, CLUSTER_JOB, chosen],
+        [
+            number("Groups", "With or without members.", f"count({members})"),
+            number("Members", "Consumers in these groups.", f"sum({members})"),
+            number("Largest lag", "The age of the oldest unread record.", f"max({lag})", "s", bad_from=30),
+            number("Unread records", "Of all groups together.", total("kafka_consumergroup_lag_sum", GROUP)),
+            number("Connections", "Of all clients.", total("walrus_connections", ALL)),
+            number("Requests per second", "Of all clients.", rate("walrus_requests_total", ALL)),
+        ],
+        [
+            graph("Lag in time", "A straight rise means that the group has stopped.", {IN_TOPIC: top(lag)}, "s"),
+            graph(
+                "Lag in records",
+                "Records after the committed offsets.",
+                {IN_TOPIC: top(of("kafka_consumergroup_lag_sum", GROUP))},
+            ),
+            bars(
+                "Partitions with the most lag",
+                "If one stands out, look for a hot key or a stuck consumer.",
+                {IN_TOPIC + "/{{partition}}": f"topk(7, {of('kafka_consumergroup_lag', GROUP)})"},
+            ),
+        ],
+        [
+            graph(
+                "Records consumed per second",
+                "How fast the committed offsets move.",
+                {IN_TOPIC: top(growth("kafka_consumergroup_current_offset_sum", GROUP, by="consumergroup, topic"))},
+            ),
+            graph(
+                "Members by group", "A group without members reads nothing.", {"{{consumergroup}}": top(members)}
+            ).decimals(0),
+            graph(
+                "Rebalances per minute",
+                "Steady rebalances mean that members crash, or exceed max.poll.interval.ms.",
+                {
+                    "{{consumergroup}}": top(
+                        "60 * " + growth("walrus_consumergroup_generation", GROUP, by="consumergroup")
+                    )
+                },
+            ),
+        ],
+        [
+            stack(
+                "Requests per second by API",
+                "The most common ones, on all nodes.",
+                {"{{api}}": commonest("walrus_requests_total", ALL, by="api")},
+            ),
+            graph(
+                "Errors per second",
+                "NOT_LEADER_OR_FOLLOWER is normal: it tells a client of a rollover.",
+                {"{{error}}": rate("walrus_request_errors_total", ALL, by="error")},
+            ).no_value("None"),
+            stack(
+                "Connections by node",
+                "A steady rise is a client that leaks them.",
+                by_node(of("walrus_connections", ALL)),
+            ),
+        ],
+    )
+
+
+def node() -> str:
+    phases = "walrus_request_phase_seconds"
+    return board(
+        "node",
+        "Node",
+        [NODES_JOB, one_of("instance", "Node", of("up", ALL), "instance")],
+        [
+            number(
+                "State",
+                "If the node isn't ready, its /readyz says why.",
+                f"{of('walrus_ready', ONE)} + 1 or {of('up', ONE)}",
+                states={0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green")},
+            ),
+            number(
+                "Role",
+                "The controller leads the metadata log.",
+                of("walrus_raft_leader", ONE),
+                states={0: ("follower", "text"), 1: ("controller", "blue")},
+            ),
+            number("Raft term", "Each election raises it.", of("walrus_raft_term", ONE)),
+            number("Uptime", "Since the process started.", f"time() - {of('process_start_time_seconds', ONE)}", "s"),
+            number("Disk used", "Writes fail at 100%.", disk_used(ONE), "percentunit", bad_from=0.9),
+            number("Partitions led", "Open segments on this node.", of("walrus_partitions_led", ONE)),
+        ],
+        [
+            stack(
+                "Where a Produce spends its time",
+                "The mean of sampled requests. It waits during a rollover.",
+                {"{{phase}}": mean(phases, ONE, PRODUCE, by="phase")},
+                "s",
+                PHASES,
+            ),
+            stack(
+                "Where a Fetch spends its time",
+                "The mean of sampled requests, without the wait for new records.",
+                {"{{phase}}": mean(phases, ONE, 'api="Fetch"', 'phase=~"handling|sending"', by="phase")},
+                "s",
+                PHASES,
+            ),
+            graph(
+                "Event loop delay",
+                "Every request waits this long before the node reads it.",
+                {
+                    "last": of("walrus_event_loop_lag_seconds", ONE),
+                    "worst in a minute": of("walrus_event_loop_lag_max_seconds", ONE),
+                },
+                "s",
+            ),
+        ],
+        [
+            graph(
+                "Sync latency",
+                "How long fdatasync takes.",
+                {
+                    "median": quantile(0.5, "walrus_fsync_duration_seconds", ONE),
+                    "99th percentile": quantile(0.99, "walrus_fsync_duration_seconds", ONE),
+                },
+                "s",
+            ),
+            graph(
+                "Records per sync",
+                "Records that arrive during one sync share the next.",
+                {"mean": mean("walrus_fsync_entries", ONE)},
+            ),
+            graph(
+                "Disk trouble per minute",
+                "All of these should be 0. The node's log has the reasons.",
+                {
+                    "refused writes": per_minute("walrus_failed_writes_total", ONE),
+                    "failed syncs": per_minute("walrus_failed_fsyncs_total", ONE),
+                    "slow writes": per_minute("walrus_slow_writes_total", ONE),
+                },
+                colours={"refused writes": "red", "failed syncs": "orange", "slow writes": "yellow"},
+            ),
+        ],
+        [
+            graph(
+                "Disk space",
+                "If free space shrinks and segments don't grow, something else fills the disk.",
+                {"free": of("walrus_disk_free_bytes", ONE), "segments": total("walrus_held_bytes", ONE)},
+                "decbytes",
+            ),
+            graph("CPU", "100% is one core.", {"used": rate("process_cpu_seconds_total", ONE)}, "percentunit"),
+            graph(
+                "Memory",
+                "Buffers hold unfinished requests and unsent answers.",
+                {"resident": of("process_resident_memory_bytes", ONE), "buffers": of("walrus_buffered_bytes", ONE)},
+                "decbytes",
+            ),
+            graph(
+                "Open files",
+                "Each connection takes one.",
+                {"all": of("process_open_fds", ONE), "clients": of("walrus_connections", ONE)},
+            ),
+        ],
+    )
+
+
+def main() -> int:
+    for make in (cluster, topics, clients, node):
+        path = FOLDER / f"{make.__name__}.json"
+        if "--check" not in sys.argv:
+            path.write_text(make())
+        elif path.read_text() != make():
+            print(f"{path.name} is out of date: run python deploy/grafana/generate.py", file=sys.stderr)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,134 @@
+"""How the dashboards look: four kinds of panel, and a board that lays them out in rows."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from collections.abc import Mapping, Sequence
+from string import ascii_uppercase
+from typing import Any
+
+from grafana_foundation_sdk.builders import bargauge, common, dashboard, prometheus, stat, statetimeline, timeseries
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.models import common as styles
+from grafana_foundation_sdk.models import dashboard as model
+
+SOURCE = styles.DataSourceRef(type_val="prometheus", uid="${datasource}")
+TAG = "walrusmq"
+GRID_COLUMNS = 24
+#: A node has the same colour as on the overview page.
+NODE_COLOURS = ("#3b78d4", "#e08a2e", "#1f9d84", "#9461cf", "#d5507c", "#a3961c", "#2f9fc2", "#8a7360")
+NODES = {number: (f"node {number}", colour) for number, colour in enumerate(NODE_COLOURS, 1)}
+BY_NODE = "node {{node_id}}"
+
+Panel = Any
+"""The SDK's builders of panels have no common base."""
+Queries = Mapping[str, str]
+"""PromQL by legend."""
+States = Mapping[int, tuple[str, str]]
+"""Text and colour by value."""
+
+
+def number(
+    title: str,
+    meaning: str,
+    query: str,
+    unit: str = "short",
+    *,
+    bad_from: float | None = None,
+    states: States | None = None,
+) -> Panel:
+    """The present value. With ``bad_from`` it is green or red."""
+    panel = _panel(stat.Panel(), title, meaning, {title: query}, is_instant=True).height(3).unit(unit)
+    panel.graph_mode(styles.BigValueGraphMode.NONE).reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
+    return panel.thresholds(_thresholds("text", bad_from)).mappings(_mappings(states))
+
+
+def graph(
+    title: str, meaning: str, queries: Queries, unit: str = "short", colours: Mapping[str, str] | None = None
+) -> Panel:
+    """Lines over time. ``colours`` are by legend."""
+    panel = _panel(timeseries.Panel(), title, meaning, queries).height(7).unit(unit).min(0)
+    panel.line_width(2).fill_opacity(8).show_points(styles.VisibilityMode.NEVER).legend(_legend())
+    panel.tooltip(common.VizTooltipOptions().mode(styles.TooltipDisplayMode.MULTI).sort(styles.SortOrder.DESCENDING))
+    for name, colour in (dict(NODES.values()) if BY_NODE in queries else colours or {}).items():
+        panel.override_by_name(name, [model.DynamicConfigValue("color", {"mode": "fixed", "fixedColor": colour})])
+    return panel
+
+
+def stack(
+    title: str, meaning: str, queries: Queries, unit: str = "short", colours: Mapping[str, str] | None = None
+) -> Panel:
+    """Parts of a whole over time."""
+    panel = graph(title, meaning, queries, unit, colours).line_width(1).fill_opacity(45)
+    return panel.stacking(common.StackingConfig().mode(styles.StackingMode.NORMAL))
+
+
+def timeline(title: str, meaning: str, queries: Queries, states: States, height: int = 5) -> Panel:
+    """A row of coloured states for each series."""
+    panel = _panel(statetimeline.Panel(), title, meaning, queries).height(height).mappings(_mappings(states))
+    # With Grafana's default scheme, thresholds would replace the states.
+    panel.color_scheme(dashboard.FieldColor().mode(model.FieldColorModeId.PALETTE_CLASSIC))
+    return panel.show_value(styles.VisibilityMode.NEVER).fill_opacity(90).row_height(0.8).legend(_legend())
+
+
+def bars(title: str, meaning: str, queries: Queries, unit: str = "short") -> Panel:
+    """A bar with the present value of each series."""
+    panel = _panel(bargauge.Panel(), title, meaning, queries, is_instant=True).height(7).unit(unit).min(0)
+    panel.orientation(styles.VizOrientation.HORIZONTAL).display_mode(styles.BarGaugeDisplayMode.BASIC)
+    return panel.reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"])).thresholds(_thresholds("blue", None))
+
+
+def one_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
+    """A variable that has one value of a label."""
+    variable = dashboard.QueryVariable(name).label(title).datasource(SOURCE).query(f"label_values({series}, {label})")
+    return variable.refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED).sort(model.VariableSort.ALPHABETICAL_ASC)
+
+
+def some_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
+    """A variable that has any values of a label, and all by default."""
+    everything = model.VariableOption(selected=True, text="All", value="$__all")
+    return one_of(name, title, series, label).multi(True).include_all(True).all_value(".*").current(everything)
+
+
+def board(name: str, title: str, variables: Sequence[dashboard.QueryVariable], *rows: Sequence[Panel]) -> str:
+    """A dashboard's JSON. The panels of a row share its width."""
+    built = dashboard.Dashboard(f"WalrusMQ: {title}").uid(f"{TAG}-{name}").tags([TAG])
+    built.time("now-30m", "now").refresh("10s").tooltip(model.DashboardCursorSync.CROSSHAIR)
+    built.link(dashboard.DashboardLink("WalrusMQ").type(model.DashboardLinkType.DASHBOARDS).tags([TAG]).keep_time(True))
+    built.variables([dashboard.DatasourceVariable("datasource").label("Data source").type("prometheus"), *variables])
+    ids = itertools.count(1)
+    for row in rows:
+        assert GRID_COLUMNS % len(row) == 0
+        for panel in row:
+            built.with_panel(panel.id(next(ids)).span(GRID_COLUMNS // len(row)))
+    content = json.loads(JSONEncoder().encode(built.build()))
+    # One line per panel keeps the files short, and a diff shows which panels changed.
+    panels = ",\n    ".join(json.dumps(panel) for panel in content.pop("panels"))
+    return json.dumps(content, indent=2).removesuffix("\n}") + f',\n  "panels": [\n    {panels}\n  ]\n}}\n'
+
+
+def _panel(panel: Panel, title: str, meaning: str, queries: Queries, *, is_instant: bool = False) -> Panel:
+    for letter, (legend, query) in zip(ascii_uppercase, queries.items(), strict=False):
+        target = prometheus.Dataquery().ref_id(letter).expr(query).legend_format(legend)
+        panel.with_target(target.instant() if is_instant else target.range())
+    return panel.title(title).description(meaning).datasource(SOURCE)
+
+
+def _legend() -> common.VizLegendOptions:
+    legend = common.VizLegendOptions().show_legend(True)
+    return legend.display_mode(styles.LegendDisplayMode.LIST).placement(styles.LegendPlacement.BOTTOM)
+
+
+def _thresholds(plain: str, bad_from: float | None) -> dashboard.ThresholdsConfig:
+    steps = [(None, plain)] if bad_from is None else [(None, "green"), (bad_from, "red")]
+    return (
+        dashboard.ThresholdsConfig()
+        .mode(model.ThresholdsMode.ABSOLUTE)
+        .steps([model.Threshold(*step) for step in steps])
+    )
+
+
+def _mappings(states: States | None) -> list[model.ValueMap]:
+    results = {str(value): model.ValueMappingResult(text, colour) for value, (text, colour) in (states or {}).items()}
+    return [model.ValueMap(options=results)] if results else []

@@ -1,0 +1,51 @@
+"""Pictures of the dashboards without Grafana: ``PYTHONPATH=tests python deploy/grafana/preview.py``.
+
+This runs a busy cluster for ten minutes, in which a consumer group stops and comes back. Then Chromium draws each
+board from its JSON and Prometheus' answers, into ``docs/pictures/``.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from pathlib import Path
+
+from support.browser import browser_page
+from support.clusters import cluster
+from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
+from support.shop import SETTINGS, open_shop
+
+PICTURES = DEPLOY.parent / "docs" / "pictures"
+INTERVAL_S = 5
+WARM_UP_S = 70
+#: The members of the group "billing", and for how many seconds.
+STORY = ((1, 220), (0, 110), (2, 210))
+
+
+def draw(prometheus: Prometheus, times: range) -> None:
+    with browser_page(1500, 600) as page:
+        for name, board in BOARDS.items():
+            variables = prometheus.variables(board)
+            answers = [prometheus.panel(panel, variables, times) for panel in board["panels"]]
+            page.goto(Path(__file__).absolute().with_suffix(".html").as_uri())
+            page.evaluate("all => draw(...all)", [board, variables, list(times), answers])
+            page.screenshot(path=PICTURES / f"board-{name}.png", full_page=True)
+
+
+def main(folder: Path) -> None:
+    with (
+        cluster(folder, 3, settings=SETTINGS) as nodes,
+        running_prometheus(folder / "prometheus", [node.http for node in nodes.nodes.values()], INTERVAL_S) as scraper,
+        open_shop(nodes.bootstrap, segment_entries=1500) as shop,
+    ):
+        time.sleep(WARM_UP_S)
+        began = int(time.time())
+        for members, seconds in STORY:
+            shop.members["billing"] = members
+            time.sleep(seconds)
+        draw(scraper, range(began, int(time.time()), INTERVAL_S))
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        main(Path(temporary))

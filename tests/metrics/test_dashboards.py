@@ -1,0 +1,120 @@
+"""A real Prometheus scrapes a busy cluster, and has data for every panel: ours, and those of popular Kafka boards."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
+from support.clusters import ClusterOfProcesses, cluster
+from support.prometheus import BOARDS, DEPLOY, PATIENCE_S, Prometheus, running_prometheus
+from support.shop import SETTINGS, open_shop
+
+from walrusmq.blocking import Admin, Producer
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(240),
+    pytest.mark.skipif(not (shutil.which("prometheus") and shutil.which("promtool")), reason="needs Prometheus"),
+]
+
+END, COMMITTED, LAG = "topic_partition_current_offset", "consumergroup_current_offset", "consumergroup_lag"
+#: What "Kafka Exporter Overview" (7589 at grafana.com) and Strimzi's "Kafka Exporter" ask for: the metric without its
+#: prefix, what they do with it, and the labels by which they sum it up.
+COMMUNITY_QUERIES = [
+    # both
+    (END, "rate(%s[1m])", "topic"),
+    (LAG, "%s", "consumergroup, topic"),
+    ("topic_partitions", "%s", "topic"),
+    # 7589
+    (END, "delta(%s[5m])", "topic"),
+    (COMMITTED, "delta(%s[5m])", "consumergroup, topic"),
+    (COMMITTED, "%s", "job, instance"),
+    # Strimzi
+    ("topic_partitions", "count(%s)", ""),
+    ("topic_partition_replicas", "%s", ""),
+    ("topic_partition_in_sync_replica", "%s", ""),
+    ("topic_partition_under_replicated_partition", "%s", ""),
+    ("topic_partition_leader_is_preferred", "%s", ""),
+    ("cluster_partition_atminisr", "%s", ""),
+    ("cluster_partition_underminisr", "%s", ""),
+    (COMMITTED, "delta(%s[1m])", "consumergroup, topic"),
+    (COMMITTED, "%s", "consumergroup, partition, topic"),
+    (LAG, "%s", "consumergroup, partition, topic"),
+    (END, "%s", "partition, topic"),
+    ("topic_partition_oldest_offset", "%s", "partition, topic"),
+]
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
+    with cluster(tmp_path_factory.mktemp("nodes"), 3, settings=SETTINGS | {"lease.ms": 30_000}) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def prometheus(nodes: ClusterOfProcesses, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
+    targets = [node.http for node in nodes.nodes.values()]
+    with running_prometheus(tmp_path_factory.mktemp("prometheus"), targets, interval_s=2) as prometheus:
+        with Admin(nodes.bootstrap) as admin, Producer(nodes.bootstrap) as producer:  # so that an alert fires
+            admin.create_topic("invoices")
+            producer.send("invoices", b"unread", timestamp_ms=int(time.time() - 3600) * 1000)
+            producer.flush()
+            admin.reset_group("archive", "earliest", "invoices")
+        prometheus.wait_for("sum(up) == 4")
+        with open_shop(nodes.bootstrap, segment_entries=150):
+            yield prometheus
+
+
+@pytest.mark.parametrize("name", ["cluster", "topics", "clients", "node"])
+def test_every_query_of_every_panel_has_data(prometheus: Prometheus, name: str) -> None:
+    variables = prometheus.variables(BOARDS[name])
+    deadline = time.monotonic() + PATIENCE_S
+    for panel in BOARDS[name]["panels"]:
+        while not all(prometheus.panel(panel, variables, range(int(time.time()) - 60, int(time.time())))):
+            assert time.monotonic() < deadline, f"{panel['title']} has no data"
+            time.sleep(0.5)
+
+
+@pytest.mark.parametrize(("metric", "use", "labels"), COMMUNITY_QUERIES)
+def test_the_queries_of_community_boards_have_data(prometheus: Prometheus, metric: str, use: str, labels: str) -> None:
+    matchers = [
+        'job="walrusmq-cluster"',
+        'topic=~"orders|clicks"',
+        *(f'{label}!=""' for label in re.findall(r"\w+", labels)),
+    ]
+    series = f"kafka_{metric}{{{', '.join(matchers)}}}"
+    prometheus.wait_for(f"sum by ({labels}) ({use % series})")
+
+
+def test_every_recording_rule_has_data(prometheus: Prometheus) -> None:
+    names = re.findall(r"record: (\S+)", (DEPLOY / "prometheus" / "recording.yml").read_text())
+    assert names
+    for name in names:
+        prometheus.wait_for(name)
+
+
+def test_the_nodes_count_what_the_clients_do(prometheus: Prometheus) -> None:
+    prometheus.wait_for('sum(walrus_topic_entries_appended_total{topic="invoices"}) == 1')
+    prometheus.wait_for("sum(walrus_group_members) == 2 and sum(walrus_group_rebalances_total) >= 2")
+    prometheus.wait_for('sum(walrus_raft_role{role="follower"}) == 2')
+    prometheus.wait_for("sum(walrus_compaction_removed_bytes_total) > 0")
+
+
+def test_rollovers_do_not_look_like_failures(prometheus: Prometheus) -> None:
+    prometheus.wait_for("sum(changes(kafka_topic_partition_leader[5m])) >= 10")
+    assert not prometheus.query("min_over_time(kafka_topic_partition_leader_is_preferred[5m]) < 1")
+    assert not prometheus.query("max_over_time(kafka_topic_partition_under_replicated_partition[5m]) > 0")
+    assert not prometheus.query("resets(kafka_topic_partition_current_offset[5m]) > 0")
+    assert not prometheus.query("resets(walrus_topic_bytes_appended_total[5m]) > 0")
+
+
+@pytest.mark.usefixtures("prometheus")
+@pytest.mark.parametrize("path", ["/metrics", "/metrics/kafka"])
+def test_promtool_has_no_warning(nodes: ClusterOfProcesses, path: str) -> None:
+    page = nodes.nodes[2].page(path)
+    done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
