@@ -11,7 +11,8 @@ import time
 from collections.abc import Awaitable, Callable
 from statistics import mean
 
-from walrusmq import Admin, Producer
+from walrusmq import Admin
+from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
 
@@ -21,16 +22,20 @@ ROUNDS = 10
 SCRAPE_INTERVAL_S = 15
 
 
-async def measure(node: Node, producer: Producer) -> None:
-    async def write() -> None:
+async def measure(node: Node) -> None:
+    def write() -> None:
+        """In one turn of the event loop, so that the next look finds all partitions changed."""
+        now_ms = node.clock.now_ms()
+        batch = encode_batch([Record(0, now_ms, None, b"x")])
         for topic in TOPICS:
-            await asyncio.gather(*(producer.send(topic, b"x", partition=index) for index in range(PARTITIONS)))
+            for index in range(PARTITIONS):
+                node.led.find(topic, index, -1).append(memoryview(bytearray(batch)), now_ms)
 
     async def cpu_s(look: Callable[[], Awaitable[object]]) -> float:
         """The mean of a look. The first is left out, since it imports code."""
         taken = []
         for _ in range(ROUNDS + 1):
-            await write()
+            write()
             began = time.process_time()
             await look()
             taken.append(time.process_time() - began)
@@ -51,8 +56,8 @@ async def measure(node: Node, producer: Producer) -> None:
     scrape_s = await cpu_s(scrape)
     print(f"a scrape of both pages: {scrape_s * 1000:.0f} ms, or {scrape_s / SCRAPE_INTERVAL_S:.2%} of a core")
     idle_s = await cpu_s(lambda: asyncio.sleep(1))
-    _, viewer = await get("/live")
-    watched_s = await cpu_s(lambda: asyncio.sleep(1))
+    events, viewer = await get("/live")
+    watched_s = await cpu_s(lambda: events.readuntil(b"\n\n"))
     viewer.close()
     print(f"an open page: {watched_s - idle_s:.2%} of a core, beside {idle_s:.2%} without it")
 
@@ -63,12 +68,11 @@ async def main() -> None:
         async with (
             Node(Settings.load(ports | {"data.dir": folder, "fsync": "never"})) as node,
             Admin(node.bootstrap_servers) as admin,
-            Producer(node.bootstrap_servers) as producer,
         ):
             for topic in TOPICS:
                 await admin.create_topic(topic, partitions=PARTITIONS)
             await admin.reset_group("behind", "earliest", *TOPICS)
-            await measure(node, producer)
+            await measure(node)
         while node.is_stuck:  # syncing 2,000 logs may take longer than a stop waits
             await node.stop()
 
