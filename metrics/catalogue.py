@@ -34,8 +34,7 @@ class Metric:
     """The upper bounds of a histogram's buckets."""
 
 
-DURATION_BOUNDS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-FINE_BOUNDS_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, *DURATION_BOUNDS_S)
+DURATION_BOUNDS_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10)
 
 BUILD_INFO = Metric(
     "walrus_build_info", Kind.INFO, "The running version. The value is always 1.", ("version", "python")
@@ -58,8 +57,7 @@ REQUEST_ERRORS = Metric(
 REQUEST_DURATION = Metric(
     "walrus_request_duration_seconds",
     Kind.HISTOGRAM,
-    "Time from request to response, by API. For Fetch, this includes the time that the client asked to wait for new "
-    "records.",
+    "Time from a sampled request to its response, by API. For Fetch, this includes the wait for new records.",
     ("api",),
     DURATION_BOUNDS_S,
 )
@@ -170,7 +168,9 @@ TOPIC_BYTES_APPENDED = Metric(
 )
 FSYNCS = Metric("walrus_fsyncs_total", Kind.COUNTER, "Syncs of appended batches (fdatasync).")
 FSYNC_SECONDS = Metric("walrus_fsync_seconds_total", Kind.COUNTER, "Time spent syncing.")
-FSYNC_DURATION = Metric("walrus_fsync_duration_seconds", Kind.HISTOGRAM, "How long a sync takes.", (), FINE_BOUNDS_S)
+FSYNC_DURATION = Metric(
+    "walrus_fsync_duration_seconds", Kind.HISTOGRAM, "How long a sync takes.", (), DURATION_BOUNDS_S
+)
 FSYNC_ENTRIES = Metric(
     "walrus_fsync_entries", Kind.HISTOGRAM, "How many entries share a sync.", (), (1, 4, 16, 64, 256, 1024, 4096, 16384)
 )

@@ -22,7 +22,6 @@ from walrusmq.metrics.catalogue import (
     COMPACTIONS,
     CONNECTIONS_OPENED,
     CONNECTIONS_REFUSED,
-    DURATION_BOUNDS_S,
     ENTRIES_APPENDED,
     FSYNC_DURATION,
     FSYNC_ENTRIES,
@@ -47,10 +46,10 @@ class Distribution:
 
     __slots__ = ("_bounds", "counts", "total")
 
-    def __init__(self, metric: Metric, counts: list[int] | None = None, total: float = 0.0) -> None:
+    def __init__(self, metric: Metric) -> None:
         self._bounds = metric.bounds
-        self.counts = counts or [0] * (len(metric.bounds) + 1)
-        self.total = total
+        self.counts = [0] * (len(metric.bounds) + 1)
+        self.total = 0.0
 
     def add(self, value: float) -> None:
         """Count a value."""
@@ -72,6 +71,7 @@ class Metrics:
 
     __slots__ = (
         "_api_names",
+        "_durations",
         "_error_names",
         "_phases",
         "_readers",
@@ -86,8 +86,6 @@ class Metrics:
         "compactions",
         "connections_opened",
         "connections_refused",
-        "duration_sums",
-        "durations",
         "entries_appended",
         "lease_transitions",
         "request_errors",
@@ -95,7 +93,6 @@ class Metrics:
         "retention_bytes",
         "retention_segments",
         "rollovers",
-        "unanswered_at_once",
     )
 
     def __init__(self, version: str, api_names: Mapping[int, str], error_names: Mapping[int, str]) -> None:
@@ -105,11 +102,7 @@ class Metrics:
         self._error_names = error_names
         self.requests: dict[int, int] = dict.fromkeys(api_names, 0)
         """Requests by API key; every known key is there from the start."""
-        self.unanswered_at_once: dict[int, int] = dict.fromkeys(api_names, 0)
-        """Requests that weren't answered in the loop iteration in which they arrived. Only these are timed."""
-        self.durations: dict[int, list[int]] = {key: [0] * (len(DURATION_BOUNDS_S) + 1) for key in api_names}
-        self.duration_sums: dict[int, float] = dict.fromkeys(api_names, 0.0)
-        """Use ``count_duration`` for these two."""
+        self._durations: dict[LabelValues, Distribution] = defaultdict(lambda: Distribution(REQUEST_DURATION))
         self.request_errors: dict[tuple[int, int], int] = {}
         """Errors by (API key, error code); use ``count_error``."""
         self.bytes_received = 0
@@ -135,7 +128,7 @@ class Metrics:
             BUILD_INFO: self._build_info,
             REQUESTS: self._requests_by_api,
             REQUEST_ERRORS: self._errors_by_api,
-            REQUEST_DURATION: self._durations_by_api,
+            REQUEST_DURATION: lambda: self._durations,
             BYTES_RECEIVED: lambda: self.bytes_received,
             BYTES_SENT: lambda: self.bytes_sent,
             CONNECTIONS_OPENED: lambda: self.connections_opened,
@@ -154,13 +147,9 @@ class Metrics:
             LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
         }
 
-    def count_duration(self, api_key: int, seconds: float) -> None:
-        """Record a response time. The request is already counted in ``unanswered_at_once``."""
-        self.durations[api_key][bisect_left(DURATION_BOUNDS_S, seconds)] += 1
-        self.duration_sums[api_key] += seconds
-
     def count_phases(self, api: str, phases: Mapping[str, float]) -> None:
         """Count the seconds that a traced request spent in each phase."""
+        self._durations[api,].add(sum(phases.values()))
         for phase, seconds in phases.items():
             self._phases[api, phase].add(seconds)
 
@@ -214,18 +203,6 @@ class Metrics:
 
     def _requests_by_api(self) -> Reading:
         return {(self._api_names[key],): count for key, count in self.requests.items()}
-
-    def _durations_by_api(self) -> Reading:
-        """Requests that were answered immediately count as 0 s."""
-        return {
-            (self._api_names[key],): Distribution(
-                REQUEST_DURATION,
-                [counts[0] + self.requests[key] - self.unanswered_at_once[key], *counts[1:]],
-                self.duration_sums[key],
-            )
-            for key, counts in self.durations.items()
-            if self.requests[key]
-        }
 
     def _errors_by_api(self) -> Reading:
         return {

@@ -161,12 +161,12 @@ class Dispatcher:
             try:
                 connection.outgoing.add(self._encode(route, correlation_id, outcome))
             except LongMessage:
-                slot = self._reserve(connection, route, request_bytes, route.is_produce)
+                slot = connection.outgoing.reserve(request_bytes, route.is_produce)
                 self._fill_in_turns(connection, slot, route, correlation_id, outcome)
             except Exception:
                 self._failed(connection, route, None)
         elif asyncio.iscoroutine(outcome):
-            slot = self._reserve(connection, route, request_bytes, route.is_produce)
+            slot = connection.outgoing.reserve(request_bytes, route.is_produce)
             self._run(connection, slot, route, correlation_id, outcome)
         elif outcome is CLOSE_CONNECTION:
             connection.close_in_turn(None)
@@ -240,17 +240,10 @@ class Dispatcher:
         await self._turns.run(codec(route.response, route.version).encode_in_steps(response, parts))
         return _with_header(parts, route, correlation_id)
 
-    def _reserve(self, connection: Connection, route: Route, request_bytes: int, is_produce: bool) -> Slot:
-        """Reserve a slot for a response that isn't ready in this loop iteration, and time it."""
-        slot = connection.outgoing.reserve(request_bytes, is_produce)
-        slot.began_at = connection.last_request_at
-        self._metrics.unanswered_at_once[route.api_key] += 1
-        return slot
-
     def _answer_later(
         self, connection: Connection, route: Route, correlation_id: int, deferred: Deferred, request_bytes: int
     ) -> None:
-        slot = self._reserve(connection, route, request_bytes, route.is_produce)
+        slot = connection.outgoing.reserve(request_bytes, route.is_produce)
         deferred.when_done(partial(self._fill, connection, slot, route, correlation_id))
 
     def _serve_long(
@@ -263,7 +256,7 @@ class Dispatcher:
         position: int,
     ) -> None:
         """Serve a request of many elements in several turns. The connection's next request waits."""
-        slot = self._reserve(connection, route, len(frame), False)
+        slot = connection.outgoing.reserve(len(frame), False)
         kept = connection.memory.keep(frame)
 
         async def serve() -> Any:
@@ -330,7 +323,6 @@ class Dispatcher:
                 self._failed(connection, route, slot)
                 return
             connection.outgoing.fill(slot, parts)
-        self._metrics.count_duration(route.api_key, self._monotonic() - slot.began_at)
 
     def _failed(self, connection: Connection, route: Route, slot: Slot | None) -> None:
         """Log an exception that no handler should raise, and close the connection. The node keeps running."""

@@ -62,11 +62,9 @@ class Client(Protocol):
 class Slot:
     """A response's position in its connection's queue."""
 
-    __slots__ = ("began_at", "closes", "is_ready", "parts", "request_bytes")
+    __slots__ = ("closes", "is_ready", "parts", "request_bytes")
 
     def __init__(self, request_bytes: int) -> None:
-        self.began_at = 0.0
-        """When the request came, by the monotonic clock."""
         self.parts: list[Any] = []
         self.is_ready = False
         self.closes = False

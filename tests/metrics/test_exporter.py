@@ -50,17 +50,16 @@ def test_values_and_labels_come_through(metrics: Metrics) -> None:
     assert samples["walrus_request_errors_total", (("api", "Produce"), ("error", "NOT_LEADER_OR_FOLLOWER"))] == 1
 
 
-def test_a_histogram_has_slow_answers_in_their_buckets_and_all_others_in_the_first(metrics: Metrics) -> None:
-    metrics.unanswered_at_once[0] += 3  # one of them isn't answered yet
-    metrics.count_duration(0, 0.02)
-    metrics.count_duration(0, 99)
+def test_the_duration_of_a_request_is_the_sum_of_its_phases(metrics: Metrics) -> None:
+    metrics.count_phases("Produce", {"waiting": 0.01, "disk": 0.01})
+    metrics.count_phases("Produce", {"disk": 99})
     samples = text_samples(Exporter(metrics).render("")[0])
     name = "walrus_request_duration_seconds"
     buckets = [
         samples[f"{name}_bucket", (("api", "Produce"), ("le", le))] for le in ("0.005", "0.01", "0.025", "10.0", "+Inf")
     ]
-    assert buckets == [2, 2, 3, 3, 4]
-    assert samples[f"{name}_sum", (("api", "Produce"),)] == 99.02
+    assert buckets == [0, 0, 1, 2, 3]
+    assert samples[f"{name}_sum", (("api", "Produce"),)] == pytest.approx(99.12)
 
 
 def test_openmetrics_is_given_to_those_who_accept_it(metrics: Metrics) -> None:

@@ -27,7 +27,6 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest, ApiVersi
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, InternalApi
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.protocol.schema import schema_of
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 ASKED = DescribeClusterRequest()
@@ -227,23 +226,3 @@ def test_a_handler_that_cant_be_loaded_costs_the_connection_and_the_log_says_why
     with caplog.at_level(logging.INFO):
         asyncio.run(scenario())
     assert "the handler for DescribeCluster can't be loaded now: Too many open files" in caplog.text
-
-
-def test_an_answer_that_takes_longer_is_timed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def answers_late(request: Any, context: Any) -> Any:
-        await asyncio.sleep(0.03)
-        return DescribeClusterResponse(cluster_id="late")
-
-    async def scenario() -> None:
-        async with a_node(tmp_path, monkeypatch, answers_late) as (node, wire):
-            key = schema_of(DescribeClusterRequest).api_key
-            assert key is not None
-            before = sum(node.metrics.durations[key])
-            await wire.ask(ASKED, VERSION)
-            counts = node.metrics.durations[key]
-            assert sum(counts) == before + 1
-            assert sum(counts[:3]) == before, "none of the buckets up to 25 ms has it"
-            assert node.metrics.duration_sums[key] >= 0.03
-            assert node.metrics.unanswered_at_once[key] == sum(counts)
-
-    asyncio.run(scenario())
