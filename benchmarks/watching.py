@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable
 from statistics import mean
 
 from walrusmq import Admin
-from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
+from walrusmq.protocol.records.batch import Record, encode_batch
 
 TOPICS = [f"topic-{number}" for number in range(20)]
 PARTITIONS = 100

@@ -1,8 +1,9 @@
-# Three nodes and Prometheus: `docker compose -f deploy/compose.yaml up --build`. docs/containers.md says more.
+# Three nodes, Prometheus and Grafana: `docker compose -f deploy/compose.yaml up --build`. docs/containers.md says more.
 version: "3.7" # only docker-compose 1 needs this
 
 x-node: &node
   image: walrusmq
+  networks: {default: {aliases: [any-node]}} # leads to a node that is running
   build: ..
   restart: unless-stopped
   stop_grace_period: 10s
@@ -44,6 +45,14 @@ services:
     command: ["--config.file=/etc/prometheus/compose.yml", "--storage.tsdb.path=/prometheus"]
     ports: ["127.0.0.1:9090:9090"]
     volumes: ["./prometheus:/etc/prometheus:ro", "prometheus:/prometheus"]
+
+  grafana:
+    image: grafana/grafana
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true" # viewing needs no login
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/cluster.json
+    ports: ["127.0.0.1:3000:3000"]
+    volumes: ["./grafana/provisioning:/etc/grafana/provisioning:ro", "./grafana/dashboards:/etc/grafana/dashboards:ro"]
 
 volumes:
   node-1:

@@ -9,18 +9,20 @@ from panels import BY_NODE, NODES, bars, board, graph, number, one_of, some_of, 
 
 FOLDER = Path(__file__).with_name("dashboards")
 
-# Label matchers. Each node tells of itself in the job $nodes, and one tells of the whole cluster in the job $cluster.
+# Label matchers. The job $nodes scrapes /metrics, and the job $cluster scrapes /metrics/kafka.
 ALL = 'job="$nodes"'
 ONE = f'{ALL}, instance="$instance"'
 CLUSTER = 'job="$cluster"'
 TOPIC = 'topic=~"$topic", topic!="__consumer_offsets"'
 GROUP = f'{CLUSTER}, consumergroup=~"$group"'
+REDIRECT = '"NOT_LEADER_OR_FOLLOWER"'
 PRODUCE = 'api="Produce"'
 
 NODES_JOB = one_of("nodes", "Nodes job", "walrus_ready", "job")
 CLUSTER_JOB = one_of("cluster", "Cluster job", "walrus_metrics_left_out", "job")
 IN_TOPIC = "{{consumergroup}} in {{topic}}"
 PHASES = {"handling": "blue", "waiting": "yellow", "disk": "purple", "sending": "green"}
+SEVERITIES = {1: ("info", "yellow"), 2: ("warning", "orange"), 3: ("critical", "red")}
 SEGMENT_STATES = {"open": "green", "sealed": "blue", "unavailable": "red"}
 #: Graphs of topics and groups show the largest ones.
 TOP = 15
@@ -67,7 +69,7 @@ def top(query: str) -> str:
 
 def by_node(query: str) -> dict[str, str]:
     """Name the series of each instance after its node."""
-    return {BY_NODE: f"({query}) * on (instance) group_left (node_id) {of('walrus_node_info', ALL)}"}
+    return {BY_NODE: _sum(f"({query}) * on (instance) group_left (node_id) {of('walrus_node_info', ALL)}", "node_id")}
 
 
 def disk_used(matcher: str) -> str:
@@ -81,7 +83,10 @@ def _sum(query: str, by: str) -> str:
 def cluster() -> str:
     up, lag = of("up", ALL), of("walrus_consumergroup_lag_seconds", CLUSTER)
     unavailable = of("walrus_segments", ALL, 'state="unavailable"')
-    alerts = of("ALERTS", 'alertname=~"Walrus.*"', 'alertstate="firing"', 'job=~"$nodes|$cluster"')
+    alerts = " or ".join(
+        f"{value} * " + of("ALERTS", 'job=~"$nodes|$cluster"', 'alertstate="firing"', f'severity="{severity}"')
+        for value, (severity, _) in SEVERITIES.items()
+    )
     return board(
         "cluster",
         "Cluster",
@@ -105,7 +110,7 @@ def cluster() -> str:
                 "Alerts",
                 "Each alert's description says what to do.",
                 {"{{alertname}}": f"max by (alertname) ({alerts})"},
-                {1: ("firing", "red")},
+                SEVERITIES,
             ).no_value("None"),
         ],
         [
@@ -142,7 +147,11 @@ def cluster() -> str:
             ),
         ],
         [
-            stack("Partitions led", "Open segments on each node.", by_node(of("walrus_partitions_led", ALL))),
+            stack(
+                "Partitions led",
+                "Open segments on each node.",
+                by_node(f"avg_over_time({of('walrus_partitions_led', ALL)}[$__rate_interval])"),
+            ),
             stack(
                 "Stored",
                 "The size of each node's segments.",
@@ -164,6 +173,7 @@ def cluster() -> str:
 
 def topics() -> str:
     partitions = of("kafka_topic_partitions", CLUSTER, TOPIC)
+    leaders = of("kafka_topic_partition_leader", CLUSTER, TOPIC)
     chosen = some_of("topic", "Topic", of("kafka_topic_partitions", CLUSTER, 'topic!="__consumer_offsets"'), "topic")
     return board(
         "topics",
@@ -186,9 +196,7 @@ def topics() -> str:
             timeline(
                 "Who leads each partition",
                 "Each rollover moves a partition to the next node, unless its topic is compacted.",
-                {
-                    "{{topic}}/{{partition}}": f"max by (topic, partition) ({of('kafka_topic_partition_leader', CLUSTER, TOPIC)})"
-                },
+                {"{{row}}": f'max by (row) (label_join({leaders}, "row", "/", "topic", "partition"))'},
                 NODES,
                 height=9,
             ).per_page(20),
@@ -283,11 +291,7 @@ def clients() -> str:
             graph(
                 "Rebalances per minute",
                 "Steady rebalances mean that members crash, or exceed max.poll.interval.ms.",
-                {
-                    "{{consumergroup}}": top(
-                        "60 * " + growth("walrus_consumergroup_generation", GROUP, by="consumergroup")
-                    )
-                },
+                {"{{consumergroup}}": top(per_minute("walrus_consumergroup_generation", GROUP, by="consumergroup"))},
             ),
         ],
         [
@@ -295,11 +299,15 @@ def clients() -> str:
                 "Requests per second by API",
                 "The most common ones, on all nodes.",
                 {"{{api}}": commonest("walrus_requests_total", ALL, by="api")},
+                colours={"Produce": "purple", "Fetch": "green"},
             ),
             graph(
-                "Errors per second",
-                "NOT_LEADER_OR_FOLLOWER is normal: it tells a client of a rollover.",
-                {"{{error}}": rate("walrus_request_errors_total", ALL, by="error")},
+                "Errors and redirects per second",
+                "A redirect (NOT_LEADER_OR_FOLLOWER) is normal: it tells a client of a rollover.",
+                {
+                    "redirects": rate("walrus_request_errors_total", ALL, f"error={REDIRECT}"),
+                    "{{error}}": rate("walrus_request_errors_total", ALL, f"error!={REDIRECT}", by="error"),
+                },
             ).no_value("None"),
             stack(
                 "Connections by node",
@@ -337,7 +345,7 @@ def node() -> str:
         [
             stack(
                 "Where a Produce spends its time",
-                "The mean of sampled requests. It waits during a rollover.",
+                "The mean of sampled requests. Waiting is for a rollover, or for the CPU.",
                 {"{{phase}}": mean(phases, ONE, PRODUCE, by="phase")},
                 "s",
                 PHASES,

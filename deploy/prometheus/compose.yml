@@ -12,4 +12,4 @@ scrape_configs:
   - job_name: walrusmq-cluster
     metrics_path: /metrics/kafka
     static_configs:
-      - targets: ["node-1:9094"]
+      - targets: ["any-node:9094"]

@@ -79,3 +79,11 @@ def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
     cpu = min(os.sched_getaffinity(0))
     short = f"--runs 1 --scale 0.02 --only 'end to end' --pin-broker {cpu} --pin-client {cpu} --json {tmp_path}/out"
     assert "end to end" in Terminal(ROOT).run(f"{command.replace('.venv/bin/', '')} {short}")
+
+
+def test_the_troubleshooting_commands_run(terminal: Terminal) -> None:
+    slow_log, dump = snippets("docs/troubleshooting.md")
+    terminal.serve("walrusmq serve")
+    terminal.run("walrusmq produce logs hello")
+    assert "reset slow.request.ms" in terminal.run(slow_log)
+    assert "0:0  hello" in terminal.run(dump)

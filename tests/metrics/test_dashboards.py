@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 
@@ -18,6 +19,7 @@ from walrusmq.blocking import Admin, Producer
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(240),
+    pytest.mark.skipif(sys.platform != "linux", reason="the metrics of the process need Linux"),
     pytest.mark.skipif(not (shutil.which("prometheus") and shutil.which("promtool")), reason="needs Prometheus"),
 ]
 
@@ -64,7 +66,7 @@ def prometheus(nodes: ClusterOfProcesses, tmp_path_factory: pytest.TempPathFacto
             producer.send("invoices", b"unread", timestamp_ms=int(time.time() - 3600) * 1000)
             producer.flush()
             admin.reset_group("archive", "earliest", "invoices")
-        prometheus.wait_for("sum(up) == 4")
+        prometheus.wait_for("sum(up) == 4 and count(kafka_consumergroup_lag)")
         with open_shop(nodes.bootstrap, segment_entries=150):
             yield prometheus
 
