@@ -61,7 +61,7 @@ def stack(
 ) -> Panel:
     """Parts of a whole over time."""
     panel = graph(title, meaning, queries, unit, colours).line_width(1).fill_opacity(45)
-    return panel.stacking(common.StackingConfig().mode(styles.StackingMode.NORMAL))
+    return panel.stacking(common.StackingConfig().mode(styles.StackingMode.NORMAL).group("A"))
 
 
 def timeline(title: str, meaning: str, queries: Queries, states: States, height: int = 5) -> Panel:
@@ -103,6 +103,7 @@ def board(name: str, title: str, variables: Sequence[dashboard.QueryVariable], *
         for panel in row:
             built.with_panel(panel.id(next(ids)).span(GRID_COLUMNS // len(row)))
     content = json.loads(JSONEncoder().encode(built.build()))
+    del content["links"][0]["placement"]  # the SDK's default hides the links to the other boards in a menu
     # One line per panel keeps the files short, and a diff shows which panels changed.
     panels = ",\n    ".join(json.dumps(panel) for panel in content.pop("panels"))
     return json.dumps(content, indent=2).removesuffix("\n}") + f',\n  "panels": [\n    {panels}\n  ]\n}}\n'

@@ -30,17 +30,17 @@ CODECS = {int(codec): codec.name.lower() for codec in Codec}
 
 
 @command("dump", examples=EXAMPLES)
-@click.argument("path", type=click.Path(exists=True, path_type=Path))
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
 @click.option("--records", "with_records", is_flag=True, help="Unpack each batch, and print its records.")
 @json_option
-def dump(path: Path, with_records: bool, as_json: bool) -> int:
+def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     """Show and check the files of segments.
 
     For a file, this prints batches, index and checks. For a folder, it checks all segments in it. It only reads, so the
     node may be running. It exits with 1 if it finds damage.
     """
     is_intact = True
-    for log in _logs(path):
+    for path, log in [(path, log) for path in paths for log in _logs(path)]:
         try:
             with log.open("rb") as file:
                 segment = Inspection(log, file.fileno())
