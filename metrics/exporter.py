@@ -5,10 +5,10 @@ Importing this module imports prometheus_client, which takes longer than the res
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
 
-from prometheus_client import CollectorRegistry, ProcessCollector
+from prometheus_client import ProcessCollector
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.metrics_core import (
     CounterMetricFamily,
@@ -22,28 +22,39 @@ from prometheus_client.registry import Collector
 from walrusmq.metrics.catalogue import Kind, Metric
 from walrusmq.metrics.counters import Distribution, LabelValues, Metrics, Value
 
+END_OF_OPENMETRICS = b"# EOF\n"
 
-class Exporter(Collector):
-    """Renders the metrics of one node. It has its own registry, so that several nodes in a process don't mix."""
+
+class Exporter:
+    """Renders the metrics of one node. It uses no registry, so several nodes in a process don't mix."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
-        self._registry = CollectorRegistry()
-        self._registry.register(self)
-        ProcessCollector(registry=self._registry)
+        self._process = ProcessCollector(registry=None)
 
-    def render(self, accept: str) -> tuple[bytes, str]:
-        """The page and its content type, in the format that the ``Accept`` header asks for ('' if there is none)."""
+    def render(self, accept: str) -> tuple[Iterator[bytes], str]:
+        """The page and its content type, in the format that the ``Accept`` header asks for ('' if there is none).
+
+        Each metric is one piece, so the caller can let the event loop run in between.
+        """
         encode, content_type = choose_encoder(accept)
-        return encode(self._registry), content_type
 
-    def describe(self) -> Iterable[Family]:
-        """Describe nothing. The registry asks when the collector is registered, before the node has any numbers."""
-        return ()
+        def pieces() -> Iterator[bytes]:
+            for metric, values in self._metrics.read():
+                yield encode(_Collected(family(metric, values))).removesuffix(END_OF_OPENMETRICS)
+            yield encode(self._process)
+
+        return pieces(), content_type
+
+
+class _Collected(Collector):
+    """One metric in the form that the encoders take."""
+
+    def __init__(self, collected: Family) -> None:
+        self._collected = collected
 
     def collect(self) -> Iterable[Family]:
-        """Collect the values of all metrics."""
-        return [family(metric, values) for metric, values in self._metrics.read()]
+        return (self._collected,)
 
 
 def family(metric: Metric, values: Mapping[LabelValues, Value]) -> Family:

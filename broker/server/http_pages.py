@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.runtime.tasks import SharedWork
+from walrusmq.broker.runtime.turns import Turns
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class MetricsPage:
         self._metrics = metrics
         self._exporter: Exporter | None = None
         self._scrapes = SharedWork()
+        self._turns = Turns()
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         accept = request.headers.get("accept", "")
@@ -64,7 +66,8 @@ class MetricsPage:
             exporter = self._exporter = Exporter(self._metrics)
         if self._before_scrape is not None:
             await self._before_scrape()
-        body, content_type = exporter.render(accept)
+        pieces, content_type = exporter.render(accept)
+        body = b"".join([piece async for piece in self._turns.each(pieces)])
         return HttpResponse(200, body, content_type)
 
 

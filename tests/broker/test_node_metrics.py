@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, batch_of, create_topic, running_node
-from support.embedded_clusters import put, roll, three_nodes
+from support.embedded import Wire, batch_of, create_topic, running_node, until
+from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
 
 from walrusmq import Admin
@@ -29,16 +29,19 @@ async def scraped(node: Node, name: str) -> dict[str, float]:
 async def test_each_node_counts_its_share_of_a_topic_whose_segments_travel(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, lease_ms=30_000) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t", retention_ms="-1")
-        for leader in (1, 2, 1, 1):
-            await roll(nodes, "t", leader)
+        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+        one = leading(nodes, "t")
+        two = nodes[one.node_id % 3]
+        await put(nodes, "t", *VALUES)
+        for leader in (two, one, one):
+            await roll(nodes, "t", leader.node_id)
             await put(nodes, "t", *VALUES)
-        one, two, _ = nodes
         assert await scraped(one, "topic_entries_appended_total") == {"t": 9}
         assert await scraped(one, "topic_bytes_appended_total") == {"t": 3 * BATCH_BYTES}
         assert await scraped(two, "topic_entries_appended_total") == {"t": 3}
         assert await scraped(one, "held_entries") == {"open": 3, "sealed": 6}
         assert await scraped(two, "held_bytes") == {"open": 0, "sealed": BATCH_BYTES}
-        assert await scraped(two, "segments") == {"open": 1, "sealed": 4, "unavailable": 0}
+        assert await scraped(two, "segments") == {"open": 1, "sealed": 3, "unavailable": 0}
 
 
 async def test_topics_above_the_limit_share_a_series_and_deleted_ones_have_none(tmp_path: Path) -> None:

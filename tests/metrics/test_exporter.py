@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import pytest
 from prometheus_client.openmetrics import parser as openmetrics_parser
 from prometheus_client.parser import text_string_to_metric_families
@@ -28,10 +30,10 @@ def metrics() -> Metrics:
     return metrics
 
 
-def text_samples(page: bytes) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
+def text_samples(page: Iterable[bytes]) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
     return {
         (sample.name, tuple(sample.labels.items())): sample.value
-        for family in text_string_to_metric_families(page.decode())
+        for family in text_string_to_metric_families(b"".join(page).decode())
         for sample in family.samples
     }
 
@@ -65,7 +67,9 @@ def test_the_duration_of_a_request_is_the_sum_of_its_phases(metrics: Metrics) ->
 def test_openmetrics_is_given_to_those_who_accept_it(metrics: Metrics) -> None:
     page, content_type = Exporter(metrics).render(OPENMETRICS)
     assert content_type.startswith("application/openmetrics-text")
-    families = {family.name: family for family in openmetrics_parser.text_string_to_metric_families(page.decode())}
+    families = {
+        family.name: family for family in openmetrics_parser.text_string_to_metric_families(b"".join(page).decode())
+    }
     for metric in CATALOGUE:
         family = families[metric.name.removesuffix("_total").removesuffix("_info")]
         assert family.type == metric.kind.value
@@ -73,7 +77,7 @@ def test_openmetrics_is_given_to_those_who_accept_it(metrics: Metrics) -> None:
 
 def test_each_render_shows_the_numbers_of_that_moment(metrics: Metrics) -> None:
     exporter = Exporter(metrics)
-    exporter.render("")
+    text_samples(exporter.render("")[0])
     metrics.requests[0] += 1
     assert text_samples(exporter.render("")[0])["walrus_requests_total", (("api", "Produce"),)] == 6
 

@@ -40,11 +40,12 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     node may be running. It exits with 1 if it finds damage.
     """
     is_intact = True
-    for path, log in [(path, log) for path in paths for log in _logs(path)]:
+    is_brief = all(path.is_dir() for path in paths) and not with_records
+    for log in [log for path in paths for log in _logs(path)]:
         try:
             with log.open("rb") as file:
                 segment = Inspection(log, file.fileno())
-                if path.is_dir() and not with_records:
+                if is_brief:
                     for _ in segment.scan():
                         pass
                 else:

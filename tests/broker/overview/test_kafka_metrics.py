@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, create_topic, running_node
+from support.embedded import Wire, create_topic, running_node, until
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
 
@@ -103,6 +103,7 @@ async def test_the_node_that_holds_a_record_tells_its_age_and_the_log_says_once_
         async with Producer(nodes[0].bootstrap_servers) as producer:
             for age_s in (7200, 1):
                 await producer.send("orders", b"x", timestamp_ms=nodes[0].clock.now_ms() - age_s * 1000)
+        await until(lambda: all("orders" in node.image.topics_by_name for node in nodes))
         holder = leading(nodes, "orders")
         await roll(nodes, "orders", holder.node_id % 3 + 1)
         for committed, expected_s in ((0, 7200), (0, 7200), (2, 0)):
