@@ -11,7 +11,7 @@ from walrusmq.broker.cluster.registration import CLIENT_LISTENER
 from walrusmq.broker.gateway import by_name, by_partition
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.fetch import fetch
-from walrusmq.broker.gateway.produce import Lanes, produce, produce_in_turns
+from walrusmq.broker.gateway.produce import Lanes, Verbatim, produce, produce_in_turns
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.runtime.tasks import SharedWork, end_task
@@ -58,7 +58,7 @@ def _route(module: str, api_key: int, version: int) -> Route:
     if forward is not None:
         route.function = forward
         route.long_function = produce_in_turns if route.is_produce else forward
-        route.remember = None
+        route.remember = Verbatim if route.is_produce else None
     return route
 
 

@@ -25,8 +25,8 @@ from walrusmq.broker.gateway.upstreams import RETRY_PAUSES_S, Links
 from walrusmq.broker.handlers.produce import FIRST_VERSION_WITH_IDS, last_of_each
 from walrusmq.broker.runtime.turns import Steps, at_once
 from walrusmq.broker.runtime.waits import Deferred
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_ANSWER, PRODUCE_KEY
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_ANSWER, PRODUCE_KEY, Route
+from walrusmq.protocol.errors import ErrorCode, MalformedMessage
 from walrusmq.protocol.messages.produce import (
     LeaderIdAndEpoch,
     PartitionProduceData,
@@ -54,6 +54,7 @@ BATCH_OVERHEAD_BYTES = 500
 NOT_WRITTEN = ErrorCode.NOT_LEADER_OR_FOLLOWER
 PERHAPS_WRITTEN = ErrorCode.REQUEST_TIMED_OUT
 
+_INT32 = Struct(">i")
 _NO_HINT = LeaderIdAndEpoch()
 #: Producer id, epoch and base sequence in the header of a batch.
 _PRODUCER = Struct(">43xqhi")
@@ -73,6 +74,32 @@ async def produce_in_turns(request: ProduceRequest, context: GatewayContext) -> 
     return await context.turns.run(context.lanes.take(request, context))
 
 
+class Verbatim:
+    """Relays a request with one batch, and its answer, without encoding them again. Most requests are like that."""
+
+    __slots__ = ("_body_at", "_context", "_header", "correlation_id", "route")
+
+    def __init__(self, request: ProduceRequest, frame: memoryview, context: GatewayContext, route: Route) -> None:
+        self.route = route
+        self.correlation_id = 0
+        self._context = context
+        usual = header(PRODUCE_KEY, route.version, context.client_id)
+        self._header = usual[:4], usual[8:]  # all but the correlation id
+        self._body_at = len(usual)
+
+    def outcome(self, view: memoryview, start: int, end: int) -> Deferred | None:
+        """Forward the request if it has the same header as the last one."""
+        if (view[start : start + 4], view[start + 8 : start + self._body_at]) != self._header:
+            return None
+        frame = bytes(view[start:end])
+        try:
+            message, _ = self.route.decode(frame, self._body_at, self.route.short_elements)
+        except MalformedMessage:
+            return None  # the dispatcher refuses it, or decodes it in turns
+        self.correlation_id = _INT32.unpack_from(frame, 4)[0]
+        return self._context.lanes.relay(frame, message, self._context) or produce(message, self._context)
+
+
 @dataclass(slots=True, eq=False)
 class _Request:
     """A client's request, until each of its batches has an outcome."""
@@ -80,11 +107,20 @@ class _Request:
     number: int
     message: ProduceRequest
     context: GatewayContext
-    response: ProduceResponse
+    topics: list[TopicProduceResponse]
     answer: Deferred
     unfinished: int = 1
     """Its batches without an outcome, and one more while they are being put into lanes."""
     size_bytes: int = 0
+
+    def outcomes_for(self, topic: TopicProduceData) -> list[Any]:
+        """Add a topic to the response, with a free place for each of its batches."""
+        outcomes: list[Any] = [None] * len(topic.partition_data)
+        if outcomes:
+            self.topics.append(
+                TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=outcomes)
+            )
+        return outcomes
 
 
 @dataclass(slots=True, eq=False)
@@ -153,14 +189,11 @@ class Lanes:
         """Put a request's batches into their lanes, and send those that may go."""
         self._taken += 1
         self._unfinished += 1
-        request = _Request(self._taken, message, context, ProduceResponse(), Deferred())
+        request = _Request(self._taken, message, context, [], Deferred())
         lanes = []
         for topic in (yield from last_of_each(message.topic_data)):
             key = topic.topic_id if context.api_version >= FIRST_VERSION_WITH_IDS else topic.name
-            outcomes: list[Any] = [None] * len(topic.partition_data)
-            if outcomes:
-                answered = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=outcomes)
-                request.response.responses.append(answered)
+            outcomes = request.outcomes_for(topic)
             for place, data in enumerate(topic.partition_data):
                 lane = self._lanes.get((key, data.index))
                 if lane is None:
@@ -179,6 +212,34 @@ class Lanes:
         self._advance(lanes)
         self._count_down(request)
         return request.answer
+
+    def relay(self, frame: bytes, message: ProduceRequest, context: GatewayContext) -> Deferred | None:
+        """Send a request as it is, if it has one batch and its lane is clear."""
+        if not message.acks or len(message.topic_data) != 1 or len(message.topic_data[0].partition_data) != 1:
+            return None
+        topic = message.topic_data[0]
+        lane = self._lanes.get((topic.name or topic.topic_id, topic.partition_data[0].index))
+        if lane is None or lane.waiting or lane.refused or lane.gap or not (link := self._link_for_next(lane)):
+            return None
+        self._taken += 1
+        self._unfinished += 1
+        lane.in_flight += 1
+        request = _Request(self._taken, message, context, [], Deferred(), 1, len(frame) + BATCH_OVERHEAD_BYTES)
+        self._memory.kept_bytes += request.size_bytes
+        link.send([frame], partial(self._relayed, request, lane))
+        return request.answer
+
+    def _relayed(self, request: _Request, lane: _Lane, frame: memoryview | NoAnswer) -> None:
+        """Relay a plain success. Anything else is treated like the answer to any other request."""
+        if lane.is_confirmed and not (lane.waiting or lane.refused or isinstance(frame, NoAnswer)):
+            form = format_of(PRODUCE_KEY, request.context.api_version)
+            outcome = form.response.decode(frame, form.body_at)[0].responses[0].partition_responses[0]
+            if not outcome.error_code and outcome.current_leader.leader_id < 0:
+                lane.in_flight -= 1
+                self._finish(request, _INT32.pack(len(frame)) + frame)
+                return
+        (topic,) = request.message.topic_data
+        self._answered([_Batch(request, lane, topic.partition_data[0], request.outcomes_for(topic), 0)], frame)
 
     def _advance(self, lanes: Iterable[_Lane]) -> None:
         """Send what may go in these lanes. Batches that came in one request and have one leader stay together."""
@@ -321,12 +382,17 @@ class Lanes:
     def _count_down(self, request: _Request) -> None:
         """Answer the request if nothing of it is left."""
         request.unfinished -= 1
-        if request.unfinished:
-            return
+        if not request.unfinished:
+            response = ProduceResponse(responses=request.topics)
+            self._finish(request, response if request.message.acks else _without_acks(response))
+
+    def _finish(self, request: _Request, answer: object) -> None:
+        was_short = self._memory.is_short
         self._memory.kept_bytes -= request.size_bytes
-        self._memory.resume()
+        if was_short:
+            self._memory.resume()
         self._unfinished -= 1
-        request.answer.resolve(request.response if request.message.acks else _without_acks(request.response))
+        request.answer.resolve(answer)
         if self._when_empty is not None and not self._unfinished:
             callback, self._when_empty = self._when_empty, None
             callback()
