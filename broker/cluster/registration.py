@@ -13,10 +13,11 @@ from walrusmq.broker.cluster.sessions import NodeSession
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import CommandListener, EndSession, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
+from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.runtime.clock import Clock
 from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.sockets import HostPort
+from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.types import NOBODY
@@ -147,3 +148,10 @@ class Registration:
             listeners=[CommandListener(name=name, host=host, port=port) for name, (host, port) in addresses.items()],
             software_version=walrusmq.__version__,
         )
+
+
+def advertised_addresses(node: NodeImage) -> list[HostPort]:
+    """The addresses that clients are told for a node. Its address on the network only stands in for a loopback one."""
+    told = [address for name, address in node.listeners.items() if name != NETWORK_ADDRESS]
+    actual = node.listeners.get(NETWORK_ADDRESS)
+    return [*told, actual] if actual and is_loopback(told[0][0]) and not is_loopback(actual[0]) else told

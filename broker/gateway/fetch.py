@@ -15,6 +15,7 @@ from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wishes_of
 from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
 from walrusmq.broker.runtime.turns import Steps
+from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.fetch import (
     FetchableTopicResponse,
@@ -26,8 +27,10 @@ from walrusmq.protocol.messages.fetch import (
     PartitionData,
 )
 
-#: The most records in one answer, besides its first batch. They pass through memory, and are copied in one turn.
+#: The most records in one answer, besides its first batch. They pass through memory.
 MAX_ANSWER_BYTES = 1 << 23
+#: The longest part of an encoded answer.
+SLICE_BYTES = 1 << 18
 #: How long the error for a node that is down waits for records of other nodes. Some clients ask again without a pause.
 ERROR_WAIT_MS = 500
 
@@ -58,6 +61,13 @@ async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
     return await _Fetch(request, wishes, context).answer()
+
+
+def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: list[Any], left: int) -> None:
+    """Encode a response with its records cut up, since a part is copied as a whole when it is sent."""
+    whole: list[Any] = []
+    encode(response, whole, left)
+    parts += [part[start : start + SLICE_BYTES] for part in whole for start in range(0, len(part), SLICE_BYTES)]
 
 
 class _Fetch:

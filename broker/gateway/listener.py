@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER
 from walrusmq.broker.gateway import by_name, by_partition
 from walrusmq.broker.gateway.context import GatewayContext
-from walrusmq.broker.gateway.fetch import fetch
+from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.produce import Lanes, Verbatim, produce, produce_in_turns
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
@@ -59,6 +59,8 @@ def _route(module: str, api_key: int, version: int) -> Route:
         route.function = forward
         route.long_function = produce_in_turns if route.is_produce else forward
         route.remember = Verbatim if route.is_produce else None
+    if forward is fetch:
+        route.encode_parts = partial(encode_in_slices, route.encode_parts)
     return route
 
 

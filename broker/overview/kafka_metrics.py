@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, inherited_text
 from walrusmq.broker.settings.value_types import Address
 from walrusmq.metrics.catalogue import Metric
@@ -70,7 +71,7 @@ class KafkaMetrics:
         nodes = self._image.live_nodes
         self._add(BROKERS, "", len(nodes))
         for node in nodes:
-            for address in node.listeners.values():
+            for address in advertised_addresses(node):
                 self._add(BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await turns.run(self._add_all())
         self._left_out["groups"] = sum(told.groups_left_out for told in self._activity.nodes.values())

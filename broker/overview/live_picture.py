@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
     CreatePartitions,
@@ -263,7 +264,7 @@ class LivePicture:
 def client_address(image: ClusterImage, node_id: int) -> str:
     """A node's client address, as a string."""
     node = image.nodes.get(node_id)
-    return ",".join(str(Address(*address)) for address in node.listeners.values()) if node is not None else ""
+    return ",".join(str(Address(*address)) for address in advertised_addresses(node)) if node is not None else ""
 
 
 def _event(name: str, data: str) -> bytes:

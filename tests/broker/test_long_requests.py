@@ -13,7 +13,7 @@ from time import thread_time
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.live_events import get
 from support.long_requests import LongRequests
 
@@ -119,6 +119,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
             await wire.ask(FindCoordinatorRequest(key="g"), 1)
             frames = {
                 "produce": wire.frame(produce("t", batch_of(bytes(LONG_BATCH_BYTES))), 9),
+                "fetch": wire.frame(fetch("t", 0), 12),
                 "join": wire.frame(join, 3),
             }
             longest_s = {}

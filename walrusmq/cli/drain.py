@@ -94,16 +94,19 @@ async def change_settings(node_id: int | None, values: dict[str, str | None], ad
     request = IncrementalAlterConfigsRequest(
         resources=[AlterConfigsResource(resource_type=BROKER, resource_name=name, configs=changes)]
     )
-    response: IncrementalAlterConfigsResponse = await admin.ask(request, node=node_id, version=VERSION)
+    brokers = (await admin.describe_cluster()).nodes
+    asked = None if len(brokers) == 1 else node_id  # the only broker may be a gateway, which forwards the request
+    response: IncrementalAlterConfigsResponse = await admin.ask(request, node=asked, version=VERSION)
     (outcome,) = response.responses
     if outcome.error_code:
         raise Failed(outcome.error_message or ErrorCode(outcome.error_code).name)
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
+    """Ask for segments too: only then does a gateway name the real leaders."""
     return {
         (topic.name or "", each.partition_index)
-        async for topic in _pages(DescribeTopicPartitionsRequest(topics=[]), admin)
+        async for topic in _pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)
         for each in topic.partitions
         if each.leader_id == node_id
     }
