@@ -10,13 +10,13 @@ from walrusmq.broker.gateway.context import GatewayContext, changed
 from walrusmq.broker.gateway.link import NoAnswer
 from walrusmq.broker.gateway.upstreams import RETRY_PAUSES_S
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
+from walrusmq.broker.handlers.partition_places import NO_EPOCH
 from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 
 #: What a node says about a partition that it doesn't lead any more, or hasn't heard of yet. It has done nothing.
 MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
-NO_EPOCH = -1
 
 Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""
@@ -123,7 +123,7 @@ def _entries(message: Any) -> Iterable[Entry]:
 
 
 def _unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
-    """Remove the client's leader epochs. They are usually old, since it isn't told when a leader changes."""
+    """Remove the client's leader epochs. It may know some from records, but isn't told of new ones."""
     for key, wanted in entries:
         wanted.current_leader_epoch = min(wanted.current_leader_epoch, NO_EPOCH)
         yield key, wanted

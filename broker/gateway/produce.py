@@ -89,9 +89,9 @@ class Verbatim:
 
     def outcome(self, view: memoryview, start: int, end: int) -> Deferred | None:
         """Forward the request if it has the same header as the last one."""
-        if (view[start : start + 4], view[start + 8 : start + self._body_at]) != self._header:
-            return None
         frame = bytes(view[start:end])
+        if (frame[:4], frame[8 : self._body_at]) != self._header:
+            return None
         try:
             message, _ = self.route.decode(frame, self._body_at, self.route.short_elements)
         except MalformedMessage:

@@ -156,7 +156,7 @@ def _describe_partition(
         error_code=placement.error_code,
         partition_index=index,
         leader_id=placement.leader_id,
-        leader_epoch=partition.open.leader_epoch,
+        leader_epoch=placements.leader_epoch(partition),
         replica_nodes=placement.replica_nodes,
         isr_nodes=placement.isr_nodes,
         eligible_leader_replicas=[],

@@ -228,7 +228,7 @@ def _entry(topic: TopicImage, placements: Placements) -> MetadataResponseTopic:
                 error_code=placement.error_code,
                 partition_index=index,
                 leader_id=placement.leader_id,
-                leader_epoch=partition.open.leader_epoch,
+                leader_epoch=placements.leader_epoch(partition),
                 replica_nodes=placement.replica_nodes,
                 isr_nodes=placement.isr_nodes,
                 offline_replicas=placement.offline_replicas,

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 
 NO_LEADER = -1
+NO_EPOCH = -1
 
 
 class Placement(NamedTuple):
@@ -41,6 +42,13 @@ class Placements:
         if placement is None:
             placement = self._by_nodes[key] = self._place(*key)
         return placement
+
+    def leader_epoch(self, partition: PartitionImage) -> int:
+        """The epoch that clients are told. A gateway tells none, because it lets them read across changes of leader.
+
+        A new epoch would make librdkafka validate its position while fetches move it, and see a false truncation.
+        """
+        return partition.open.leader_epoch if self._only_broker is None else NO_EPOCH
 
     def _place(self, assigned: tuple[int, ...], members: tuple[int, ...], leader: int) -> Placement:
         is_led = self._image.is_live(leader)

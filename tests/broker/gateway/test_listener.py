@@ -116,6 +116,7 @@ async def test_every_gateway_shows_the_same_broker_and_no_address_but_its_own(no
         assert {each.node_id for each in named} == {metadata.controller_id} == {1}
         partitions = [each for topic in metadata.topics for each in topic.partitions]
         assert {(each.leader_id, *each.replica_nodes, *each.isr_nodes) for each in partitions} == {(1, 1, 1)}
+        assert {each.leader_epoch for each in partitions} == {-1}
 
 
 async def test_a_client_can_name_the_address_that_it_dialed(tmp_path: Path) -> None:
