@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.errors import JoinRefused
@@ -67,14 +68,19 @@ class Joined(NamedTuple):
 class Joining:
     """Retries until a controller admits this node, or it is permanently refused."""
 
-    def __init__(self, transport: Transport, request: JoinClusterRequest, seeds: Sequence[HostPort]) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        request_for: Callable[[HostPort], Awaitable[JoinClusterRequest]],
+        seeds: Sequence[HostPort],
+    ) -> None:
         self._transport = transport
-        self._request = request
+        self._request_for = request_for
         self._seeds = [Address(*seed) for seed in seeds]
 
     async def join(self) -> Joined:
         """Join, however long that takes. Raises JoinRefused."""
-        told = ""
+        told: dict[Address, str] = {}
         wait_s = ASK_AGAIN_S
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -86,19 +92,20 @@ class Joining:
                     raise JoinRefused(f"{seed}: {error}") from error
                 if joined is not None:
                     return joined
-                if problem != told and loop.time() - began_s >= TELL_AFTER_S:
+                if problem != told.get(seed) and loop.time() - began_s >= TELL_AFTER_S:
                     logger.warning("can't join the cluster yet, retrying (setting join): %s", problem)
-                    told = problem
+                    told[seed] = problem
             await asyncio.sleep(wait_s)
             wait_s = min(2 * wait_s, MAX_ASK_AGAIN_S)
 
     async def _ask(self, address: Address) -> tuple[Joined | None, str]:
         """Ask one member, then the controller that it names. Returns the outcome, or why there is none yet."""
+        request = await self._request_for(address)
         asked: set[Address] = set()
         while address not in asked:
             asked.add(address)
             try:
-                response = await self._transport.ask(address, self._request, CALL_TIMEOUT_MS * 3)
+                response = await self._transport.ask(address, request, CALL_TIMEOUT_MS * 3)
             except FINAL_HELLOS:
                 raise
             except TransportError as error:
@@ -174,11 +181,13 @@ class Membership:
     async def watch(self) -> None:
         """Run until a controller says that this node isn't a member."""
         leaderless, wait = 0, 1
-        while True:
+        for look in count(1):
             await asyncio.sleep(LOOK_EVERY_S)
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1
+                if look % MAX_LOOKS_BETWEEN == 0:
+                    await self._greet_seeds()
             is_due = leaderless >= LEADERLESS_LOOKS and (leaderless - LEADERLESS_LOOKS) % wait == 0
             has_moved = not leaderless and not self._proposer.log.is_alone and self.is_elsewhere
             if not (self.is_removed or is_due or has_moved):
@@ -187,6 +196,19 @@ class Membership:
             if await self._is_no_member():
                 self._expelled()
                 return
+
+    async def _greet_seeds(self) -> None:
+        """While a node is dead, tell the nodes in ``join`` where this one is.
+
+        The founder has no ``join``. If all addresses changed while it was down, it can't find the others by itself.
+        """
+        if not self._settings.join or all(node.is_live for node in self._image.nodes.values()):
+            return
+        for seed in self._settings.join:
+            try:
+                await self._ask(Address(*seed))
+            except TransportError as error:
+                logger.debug("telling %s where this node is: %s", seed, error)
 
     async def _is_no_member(self) -> bool:
         """Ask a controller whether this node was removed. If it wasn't, the controller learns its address."""

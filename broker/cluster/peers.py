@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import socket
@@ -94,15 +95,23 @@ class Peers:
 
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
         """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused."""
-        request = self._join_request(-1 if node_id is None else node_id, None)
-        joined = await Joining(self.transport, request, seeds).join()
+        joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
         self.transport.identity = replace(self.transport.identity, cluster_id=joined.cluster_id, node_id=joined.node_id)
         self._introduced = joined.members
         return joined
 
     async def meet_again(self, seeds: Sequence[HostPort]) -> None:
         """Ask where the others are, for a member whose log doesn't say so yet. Raises JoinRefused."""
-        self._introduced = (await Joining(self.transport, self.own_request(), seeds).join()).members
+        self._introduced = (await self._ask_to_join(self._me.node_id, self._me.cluster_id, seeds)).members
+
+    async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> Joined:
+        async def request_for(seed: HostPort) -> JoinClusterRequest:
+            # This node finds its own address from the route to a seed. A container's name resolves only once it runs.
+            if is_wildcard(self._bound) and not is_wildcard(await asyncio.to_thread(reachable, self._bound, seed)):
+                self.look_around([seed])
+            return self._join_request(node_id, cluster_id)
+
+        return await Joining(self.transport, request_for, seeds).join()
 
     def open(self) -> None:
         """Start handling peer messages, now that the metadata log is open."""
