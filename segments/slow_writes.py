@@ -157,6 +157,7 @@ class SlowWrites:
                 outcome = _append(partition, write)
         except Exception as error:
             outcome = append_error(partition, error)
+        write.future = None  # its callback refers to the write, and that cycle would keep the batch in memory
         if not write.was_taken:
             partition.log.has_leftover = True
         self._under_way.pop(partition).set_result(None)

@@ -25,6 +25,8 @@ MAX_STRETCH_BYTES = 1 << 22
 """The limit on one remote read, however much the consumer asks for."""
 MAX_KEPT_BYTES = 1 << 26
 """The total limit on prefetched data."""
+KEEP_S = 10.0
+"""How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
 ASK_AGAIN_S = 0.5
 """How long an error is cached before the holder is asked again."""
@@ -137,8 +139,7 @@ class RemoteReads:
         self._kept_bytes += len(kept.records)
         while self._kept_bytes > MAX_KEPT_BYTES and len(self._kept) > 1:
             self._forget(next(iter(self._kept)))
-        if kept.error is not None:
-            asyncio.get_running_loop().call_later(ASK_AGAIN_S, self._forget, key)
+        asyncio.get_running_loop().call_later(KEEP_S if kept.error is None else ASK_AGAIN_S, self._forget, key)
 
     def _forget(self, key: Key) -> None:
         kept = self._kept.pop(key, None)

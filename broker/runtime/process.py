@@ -35,6 +35,25 @@ MMAP_THRESHOLD_BYTES = 32 << 20
 #: Free memory at the heap's top that is kept rather than given back and faulted in again.
 TRIM_THRESHOLD_BYTES = 64 << 20
 
+#: A container's memory limit, with cgroups v2 and v1.
+MEMORY_LIMIT_FILES = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
+#: What a node needs besides its buffers.
+BASE_MEMORY_BYTES = 48 << 20
+#: Room for a few requests of the usual maximum size.
+LEAST_BUFFERED_BYTES = 4 << 20
+
+
+def room_for_buffers(wanted_bytes: int) -> int:
+    """As much of ``wanted_bytes`` as this container can afford.
+
+    That is a third of its spare memory, because requests, responses and batches that wait for the disk may each take
+    that much.
+    """
+    for path in MEMORY_LIMIT_FILES:
+        with contextlib.suppress(OSError, ValueError), open(path, "rb") as limit:  # no such file, or it says "max"
+            return min(wanted_bytes, max(LEAST_BUFFERED_BYTES, (int(limit.read()) - BASE_MEMORY_BYTES) // 3))
+    return wanted_bytes
+
 
 def share_of_segments() -> int:
     """Half of the files that this process may open."""
@@ -110,3 +129,10 @@ def keep_freed_memory() -> bool:
     wanted = ((M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES), (M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES))
     taken = [library.mallopt(option, size) == 1 for option, size in wanted]
     return all(taken)
+
+
+def return_freed_memory() -> None:
+    """Give glibc's unused pages back to the system. Call this only if `keep_freed_memory` returned True."""
+    import ctypes
+
+    ctypes.pythonapi.malloc_trim(ctypes.c_size_t(0))  # pythonapi finds any symbol of this process

@@ -281,6 +281,7 @@ class Listener:
             if self.memory.is_short:
                 self._drop_slowest(now_s)
             self.memory.resume()
+            self.memory.pool.shrink()
             self._drop_unread()
             self._idle.clear()
 

@@ -70,6 +70,10 @@ class BufferPool:
             self.pooled_bytes += size
             self._free.setdefault(size, []).append(buffer)
 
+    def shrink(self) -> None:
+        """Free one unused buffer of each size. Called regularly, this gives back what a burst has left."""
+        self.pooled_bytes -= sum(len(free.pop()) for free in self._free.values() if free)
+
 
 class Waiting(Protocol):
     """A connection that has stopped reading because memory is short."""

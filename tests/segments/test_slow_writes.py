@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import logging
+import weakref
 from pathlib import Path
 
 import pytest
@@ -18,11 +20,13 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
+    batch,
     in_loop,
     read_all,
     roll,
     values,
 )
+from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, UnknownTopicOrPartition
 from walrusmq.protocol.records.batch import Producer
@@ -200,3 +204,17 @@ async def test_a_setting_that_changes_while_a_write_is_under_way_is_kept_to(tmp_
     store = a_store(tmp_path, disk)
     assert values(read_all(a_partition(store, image))) == [b"a", b"b", b"d"]
     await store.stop()
+
+
+@in_loop
+async def test_a_written_batch_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    be_slow(partition)
+    gc.disable()
+    try:
+        copy = weakref.ref(store.appends.append(partition, memoryview(batch("a")), lambda _: None).batch)
+        await until(lambda: copy() is None)
+    finally:
+        gc.enable()
+        await store.stop()

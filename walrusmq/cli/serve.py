@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq import __version__
-from walrusmq.broker.runtime.process import collect_garbage_quickly, keep_freed_memory
+from walrusmq.broker.runtime.process import collect_garbage_quickly, keep_freed_memory, return_freed_memory
 from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.value_types import Address
@@ -41,6 +41,8 @@ logger = logging.getLogger("walrusmq.serve")
 MAX_STOP_S = 3.0
 #: The allocator is tuned shortly after the start, because importing ctypes would slow the start down.
 ALLOCATOR_DELAY_S = 0.2
+#: How long freed memory is kept for reuse. Without a limit, the process would stay as large as its biggest burst.
+KEEP_FREED_S = 30.0
 #: Errors of accept() when the system can't take another connection. asyncio retries by itself.
 NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
@@ -99,7 +101,7 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
             ready_file.write(dataclasses.asdict(_readiness(node)))
     except OSError as error:
         return _fail_to_write(node.settings, error)
-    allocator = asyncio.get_running_loop().call_later(ALLOCATOR_DELAY_S, keep_freed_memory)
+    allocator = asyncio.create_task(_manage_freed_memory())
     try:
         with noted(str(Address(*node.listen_address)), node.cluster_id):
             _announce(node, as_json)
@@ -122,6 +124,15 @@ def _announce(node: Node, as_json: bool) -> None:
         logger.info("%s", _start_line(node), extra=readiness)
     else:
         say(json.dumps(readiness) if as_json else _start_line(node))
+
+
+async def _manage_freed_memory() -> None:
+    await asyncio.sleep(ALLOCATOR_DELAY_S)
+    if not keep_freed_memory():
+        return
+    while True:
+        await asyncio.sleep(KEEP_FREED_S)
+        return_freed_memory()
 
 
 def _stop_at_signals() -> None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import platform
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+
+from walrusmq.broker.runtime import process
 
 
 def output_of(code: str) -> str:
@@ -79,3 +83,27 @@ gc.collect()
 print(new < 100, was_left, gone() is None, len(gc.get_objects()) < 100)
 """
     assert output_of(code) == "True True True True"
+
+
+@pytest.mark.parametrize(("limit", "room_mb"), [("max", 256), (1 << 40, 256), (144 << 20, 32), (1 << 20, 4)])
+def test_buffers_fit_the_memory_limit_of_a_container(
+    limit: object, room_mb: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "limit").write_text(f"{limit}\n")
+    monkeypatch.setattr(process, "MEMORY_LIMIT_FILES", (tmp_path / "missing", tmp_path / "limit"))
+    assert process.room_for_buffers(256 << 20) == room_mb << 20
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_the_memory_of_a_burst_goes_back_to_the_system() -> None:
+    code = """
+from walrusmq.broker.runtime.process import keep_freed_memory, return_freed_memory
+def resident_kb():
+    return int(open("/proc/self/status").read().split("VmRSS:")[1].split()[0])
+assert keep_freed_memory()
+[b"x" * (1 << 20) for _ in range(30)]
+before = resident_kb()
+return_freed_memory()
+print(before - resident_kb())
+"""
+    assert int(output_of(code)) > 20_000

@@ -42,3 +42,12 @@ def test_a_growing_frame_is_never_copied_in_large_pieces() -> None:
         copied.append(size)
         size = enlarged(size, needed)
     assert max(copied) == LARGEST_POOLED_BYTES
+
+
+def test_unused_buffers_are_freed_one_by_one() -> None:
+    pool = BufferPool()
+    for buffer in [pool.take(1 << 20) for _ in range(2)]:
+        pool.give_back(buffer)
+    for left_bytes in (1 << 20, 0, 0):
+        pool.shrink()
+        assert pool.pooled_bytes == left_bytes
