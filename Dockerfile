@@ -22,7 +22,10 @@ RUN install -d -o 10001 -g 10001 /data
 USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9094
-HEALTHCHECK --interval=10s --timeout=5s --start-period=60s \
-    CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:9094/readyz', timeout=4)"]
+# A plain socket: urllib is slow to import, and would send the request to HTTP_PROXY.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["python", "-I", "-S", "-c", "import os, socket, sys; \
+node = socket.create_connection(('127.0.0.1', os.environ['WALRUS_HTTP_LISTEN'].split(':')[-1]), 4); \
+node.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); head, body = node.makefile().read().split('\\n\\n', 1); \
+print(body, end=''); sys.exit(head.split()[1] != '200')"]
 ENTRYPOINT ["walrusmq"]
 CMD ["serve"]

@@ -43,7 +43,7 @@ from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.runtime.clock import Clock, SystemClock
 from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.process import room_for_connections
+from walrusmq.broker.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.broker.runtime.sockets import naming_setting
 from walrusmq.broker.runtime.tasks import SharedWork
 from walrusmq.broker.runtime.turns import Steps, Turns
@@ -138,6 +138,7 @@ class Node:
             fsync_interval_ms=settings.fsync_interval_ms,
             producer_id_expiration_ms=settings.producer_id_expiration_ms,
         )
+        self.store.appends.limit_memory(_buffered_bytes(settings))
         self.metrics, self.loop_lag = new_metrics(), LoopLag()
         self.leases = Leases(self.me, self.image, self.store.shared.lease, self.metrics)
         self.cluster = Cluster(
@@ -422,6 +423,8 @@ class Node:
         problems = self.store.write_failures()[:MAX_REASONS]
         if self.is_metadata_refused:
             problems.append("the metadata log can't be written")
+        if not self.leases.is_valid:
+            problems.append("no controller answers: a majority of the voters must be up and reachable")
         return problems
 
     def warnings(self) -> list[str]:
@@ -633,6 +636,11 @@ class Node:
         self._deadline_timer = asyncio.get_running_loop().call_later(DEADLINE_GRAIN_S, self._expire_deadlines)
 
 
+def _buffered_bytes(settings: Settings) -> int:
+    wanted = settings.max_buffered_bytes
+    return wanted if settings.is_given("max.buffered.bytes") else room_for_buffers(wanted)
+
+
 def _limits(settings: Settings) -> ConnectionLimits:
     return ConnectionLimits(
         connections=settings.max_connections,
@@ -641,5 +649,5 @@ def _limits(settings: Settings) -> ConnectionLimits:
         idle_ms=settings.connections_max_idle_ms,
         unanswered_requests=settings.max_unanswered_requests,
         unanswered_bytes=settings.max_unanswered_bytes,
-        buffered_bytes=settings.max_buffered_bytes,
+        buffered_bytes=_buffered_bytes(settings),
     )

@@ -130,6 +130,11 @@ class AppendQueue:
         self._settled: asyncio.Future[None] | None = None
         self.waiting_bytes = 0
         self.waiting_batches = 0
+        self._max_waiting_bytes = MAX_WAITING_BYTES
+
+    def limit_memory(self, max_bytes: int) -> None:
+        """Lower the limit for all partitions, so that waiting batches fit into about this much memory."""
+        self._max_waiting_bytes = max(MAX_INLINE_BYTES, max_bytes // ROOM_FOR_NEWCOMERS)
 
     def append(
         self, partition: Partition, batch: memoryview, done: Done, sender: int = UNKNOWN_SENDER
@@ -214,9 +219,9 @@ class AppendQueue:
             if refusal is not None:
                 raise refusal
             too_much = partial(NotLeaderOrFollower, f"the append queue of {partition} is full: nothing was written")
-            error = (line.refusal or too_much)()
-            partition.refuse(batch, error, self._now_ms())
-            raise error
+            new_error = line.refusal or too_much
+            partition.refuse(batch, new_error(), self._now_ms())
+            raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
         self._lines[partition] = line
         partition.takes_directly = False
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
@@ -235,7 +240,7 @@ class AppendQueue:
         room = 1 if sender in self._waiting_of else ROOM_FOR_NEWCOMERS
         return bool(self.waiting_batches) and (
             line.waiting_bytes + size > MAX_WAITING_BYTES_PER_PARTITION * room
-            or self.waiting_bytes + size > MAX_WAITING_BYTES * room
+            or self.waiting_bytes + size > min(MAX_WAITING_BYTES, self._max_waiting_bytes) * room
             or line.waiting_batches >= MAX_WAITING_BATCHES_PER_PARTITION * room
             or self.waiting_batches >= MAX_WAITING_BATCHES * room
         )

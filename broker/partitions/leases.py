@@ -27,6 +27,11 @@ class Leases:
         self._was_valid = True
         self._led = 0
 
+    @property
+    def is_valid(self) -> bool:
+        """Whether this node may accept records now."""
+        return self._lease.is_valid
+
     def lasts_until(self, until_s: float) -> None:
         """Set when the node's session expires, on the lease's clock. A single node's session never does."""
         self._lease.valid_until_s = until_s

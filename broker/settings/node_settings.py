@@ -379,7 +379,7 @@ class Settings:
         Integer(1, MAX_INT64),
         268_435_456,
         "The maximum number of bytes held in memory for all connections. Above this the node stops reading, and "
-        "disconnects clients that don't read their responses.",
+        "disconnects clients that don't read their responses. The default shrinks to fit a container's memory limit.",
     )
     max_groups_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),
