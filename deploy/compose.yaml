@@ -7,6 +7,8 @@ x-node: &node
   build: ..
   restart: unless-stopped
   stop_grace_period: 10s
+  read_only: true
+  cap_drop: [ALL]
 
 x-settings: &settings
   WALRUS_INTERNAL_LISTEN: 0.0.0.0:9093
@@ -26,7 +28,8 @@ services:
     <<: *node
     environment:
       <<: *settings
-      WALRUS_JOIN: node-1:9093
+      WALRUS_NODE_ID: 2
+      WALRUS_JOIN: node-1:9093,node-3:9093
       WALRUS_ADVERTISED_LISTENER: localhost:19092
     ports: ["127.0.0.1:19092:9092"]
     volumes: ["node-2:/data"]
@@ -35,7 +38,8 @@ services:
     <<: *node
     environment:
       <<: *settings
-      WALRUS_JOIN: node-1:9093
+      WALRUS_NODE_ID: 3
+      WALRUS_JOIN: node-1:9093,node-2:9093
       WALRUS_ADVERTISED_LISTENER: localhost:29092
     ports: ["127.0.0.1:29092:9092"]
     volumes: ["node-3:/data"]

@@ -1,0 +1,19 @@
+# Three nodes: `kubectl apply -k deploy/kubernetes`. Read docs/kubernetes.md first: they need an image and a secret.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+
+resources:
+  - statefulset.yaml
+  - services.yaml
+  - disruption-budget.yaml
+
+images:
+  - name: walrusmq
+    newName: walrusmq # change this to the image in your registry
+    newTag: latest
+
+# Any setting of docs/settings.md can go here. A change restarts the pods one by one.
+configMapGenerator:
+  - name: walrusmq
+    literals:
+      - WALRUS_NUM_PARTITIONS=3
