@@ -1,10 +1,14 @@
-"""The image that these tests run. They need a Docker engine, and are skipped without one."""
+"""The images that these tests run. They need a Docker engine, and are skipped without one."""
 
 from __future__ import annotations
 
 import fcntl
+import io
 import os
 import re
+import shutil
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +22,26 @@ os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 
 SOURCES = Path(__file__).parents[2]
-IMAGE = "walrusmq"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark the tests of this folder. ``-m containers`` selects all of them but the long runs."""
+    for item in items:
+        if item.path.parent == Path(__file__).parent:
+            item.add_marker(pytest.mark.slow)
+            item.add_marker(pytest.mark.timeout(600))
+            if item.get_closest_marker("soak") is None:
+                item.add_marker(pytest.mark.containers)
+
+
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+    """Show the logs of this process's running containers when a test fails."""
+    from testcontainers.core.labels import LABEL_SESSION_ID, SESSION_ID
+
+    if call.excinfo is not None and (engine := item.funcargs.get("engine")):
+        for container in engine.containers.list(filters={"label": f"{LABEL_SESSION_ID}={SESSION_ID}"}):
+            item.add_report_section(call.when, f"stdout of {container.name}", container.logs(tail=20).decode())
 
 
 @pytest.fixture(scope="session")
@@ -48,11 +71,41 @@ def base_image(engine: docker.DockerClient) -> str:
 
 @pytest.fixture(scope="session")
 def image(engine: docker.DockerClient, base_image: str) -> str:
-    """The name of the image. One process builds it from the sources, and the others find it in Docker's cache."""
+    """The id of the image. One process builds it from the sources, and the others find it in Docker's cache."""
     with Path(tempfile.gettempdir(), f"walrusmq-image-{os.getuid()}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        try:
-            engine.images.build(path=str(SOURCES), tag=IMAGE, rm=True)
-        except BuildError as error:
-            pytest.fail("".join(str(line.get("stream", "")) for line in error.build_log) + str(error))
-    return IMAGE
+        return _build(engine, path=str(SOURCES), tag="walrusmq")
+
+
+@pytest.fixture(scope="session")
+def earlier_image(engine: docker.DockerClient, base_image: str) -> str:
+    """The image of the last release. Without one: that of this clone's oldest commit that has the Compose file."""
+    if shutil.which("git") is None or not (SOURCES / ".git").exists():
+        pytest.skip("needs a Git clone")
+
+    def git(*arguments: str) -> bytes:
+        return subprocess.check_output(["git", *arguments], cwd=SOURCES)
+
+    releases = git("tag", "--list", "v[0-9]*", "--merged", "HEAD", "--no-contains", "HEAD", "--sort=version:refname")
+    commit = (releases or git("rev-list", "HEAD", "--", "deploy/compose.yaml")).split()[-1]
+    if commit == git("rev-parse", "HEAD").strip():
+        pytest.skip("needs an earlier commit: run `git fetch --unshallow`")
+    sources = io.BytesIO(git("archive", commit.decode()))
+    return _build(engine, fileobj=sources, custom_context=True, tag="walrusmq:earlier")
+
+
+@pytest.fixture(scope="session")
+def prometheus_program() -> str:
+    """This machine's Prometheus. Tests mount it into the base image, so that they need no image registry."""
+    path = shutil.which("prometheus")
+    if path is None or sys.platform != "linux":
+        pytest.skip("needs prometheus, on Linux")
+    return path
+
+
+def _build(engine: docker.DockerClient, **options: object) -> str:
+    try:
+        built, _ = engine.images.build(rm=True, **options)
+    except BuildError as error:
+        pytest.fail("".join(str(line.get("stream", "")) for line in error.build_log) + str(error))
+    return built.id

@@ -1,6 +1,6 @@
-"""Three nodes in containers as one cluster: clients on the host and in a container, and nodes that fail.
+"""One cluster in containers grows and suffers faults under load, while Prometheus watches.
 
-After each fault, every record is read back exactly once and in order.
+`CheckedTraffic` fails a test if a record is lost, doubled or misplaced, or if its consumer group gets stuck.
 """
 
 from __future__ import annotations
@@ -9,232 +9,181 @@ import json
 import os
 import shutil
 import subprocess
-import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, contextmanager
-from itertools import count
+from contextlib import AbstractContextManager, contextmanager
+from itertools import product
 
 import docker
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, Producer
+from docker.models.containers import Container
+from support.containers import PROMETHEUS_PORT, get, run, wait_for_series
 from support.steady_producer import PERSISTENT
-from testcontainers.core.network import Network
+from testcontainers.core.container import DockerContainer
 
-from walrusmq.testing import WalrusMQContainer
+from benchmarks.containers import PARTITIONS, CheckedTraffic, ContainerCluster, live_nodes, until
 
-PARTITIONS = 3
-RECORDS = 900
-PATIENCE_S = 60.0
-SETTINGS = {
-    "WALRUS_INTERNAL_LISTEN": "0.0.0.0:9093",
-    "WALRUS_CLUSTER_SECRET": "known to these three",
-    "WALRUS_LEASE_MS": "1000",
-    "WALRUS_MONITOR_CHECK_MS": "50",
-    "WALRUS_MAX_SEGMENT_ENTRIES": "100",
-}
-
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
-
-
-class Cluster:
-    """Nodes 1, 2 and 3, known to each other as node-1, node-2 and node-3."""
-
-    def __init__(self, image: str, network: Network) -> None:
-        self.network = network.name
-        self.nodes = [
-            WalrusMQContainer(image, env=dict(SETTINGS), network=network, network_aliases=[f"node-{number}"])
-            for number in (1, 2, 3)
-        ]
-        for node in self.nodes[1:]:
-            node.with_env("WALRUS_JOIN", "node-1:9093")
-
-    @property
-    def bootstrap(self) -> str:
-        return ",".join(node.get_bootstrap_server() for node in self.nodes)
-
-    def create_topic(self, name: str) -> None:
-        admin = AdminClient({"bootstrap.servers": self.bootstrap})
-        admin.create_topics([NewTopic(name, PARTITIONS)])[name].result()
-
-    def live_nodes(self, asked: WalrusMQContainer) -> int:
-        """How many nodes are live, as this one tells clients."""
-        admin = AdminClient({"bootstrap.servers": asked.get_bootstrap_server(), "log_level": 0})
-        try:
-            return len(admin.list_topics(timeout=2).brokers)
-        except KafkaException:  # it isn't back yet
-            return 0
+SETTINGS = {"WALRUS_MONITOR_CHECK_MS": "100", "WALRUS_MAX_SEGMENT_ENTRIES": "25"}
+MAX_NODES = 5
 
 
 @pytest.fixture(scope="module")
-def cluster(image: str) -> Iterator[Cluster]:
-    with Network() as network, ExitStack() as stack, ThreadPoolExecutor() as threads:
-        cluster = Cluster(image, network)
-        list(threads.map(stack.enter_context, cluster.nodes))
-        until(lambda: all(cluster.live_nodes(node) == 3 for node in cluster.nodes))
+def cluster(image: str) -> Iterator[ContainerCluster]:
+    with ContainerCluster(image, SETTINGS) as cluster:
         yield cluster
 
 
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < deadline, "it didn't happen in time"
-        time.sleep(0.02)
+@pytest.fixture(scope="module")
+def prometheus(cluster: ContainerCluster, base_image: str, prometheus_program: str) -> Iterator[Container]:
+    nodes = [{"targets": [f"node-{n}:9094"], "labels": {"node": str(n)}} for n in range(1, MAX_NODES + 1)]
+    jobs = [
+        {"job_name": "nodes", "static_configs": nodes},
+        {"job_name": "cluster", "static_configs": [{"targets": ["node-1:9094"]}], "metrics_path": "/metrics/kafka"},
+    ]
+    config = json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs})
+    command = "/prometheus --config.file=/prometheus.yml"
+    server = DockerContainer(base_image, command=command, network=cluster.network, ports=[PROMETHEUS_PORT])
+    server.with_volume_mapping(prometheus_program, "/prometheus")
+    with server.with_copy_into_container(config.encode(), "/prometheus.yml"):
+        yield server.get_wrapped_container()
 
 
-class Numbers:
-    """Sends 0, 1, 2… to the partitions of a topic in turn, however long the cluster takes."""
-
-    def __init__(self, cluster: Cluster, topic: str) -> None:
-        cluster.create_topic(topic)
-        self._topic = topic
-        self._producer = Producer({"bootstrap.servers": cluster.bootstrap, **PERSISTENT})
-        self._next = count()
-        self.acknowledged: dict[int, list[int]] = defaultdict(list)
-
-    def send(self, records: int = RECORDS) -> None:
-        for _ in range(records):
-            number = next(self._next)
-            self._producer.produce(self._topic, str(number), partition=number % PARTITIONS, on_delivery=self._delivered)
-            self._producer.poll(0)
-
-    def finish(self) -> None:
-        assert self._producer.flush(PATIENCE_S) == 0
-
-    def _delivered(self, error: KafkaError | None, message: Message) -> None:
-        assert error is None, str(error)
-        self.acknowledged[message.partition() or 0].append(int(message.value() or b""))
-
-
-def read(cluster: Cluster, topic: str, records: int) -> dict[int, list[int]]:
-    """The first records of a topic by partition, and any that follow within a moment."""
-    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "none", "enable.partition.eof": True})
-    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
-    found: dict[int, list[int]] = defaultdict(list)
-    ended: set[int] = set()
-
-    def has_all() -> bool:
-        for message in consumer.consume(1000, 0.2):
-            error = message.error()
-            if error is None:
-                found[message.partition() or 0].append(int(message.value() or b""))
-            elif error.code() == KafkaError._PARTITION_EOF:
-                ended.add(message.partition() or 0)
-        return sum(map(len, found.values())) >= records and len(ended) == PARTITIONS
-
-    until(has_all)
-    consumer.close()
-    return found
+def segment_holders(cluster: ContainerCluster, topic: str) -> set[int]:
+    state = run(cluster.nodes[0].get_wrapped_container(), "walrusmq", "state", topic)
+    return set(json.loads(state)["segment_leaders"].values())
 
 
 def test_a_group_with_members_on_the_host_and_in_a_container_reads_all_over_rollovers(
-    cluster: Cluster, image: str, engine: docker.DockerClient
+    cluster: ContainerCluster, prometheus: Container, image: str, engine: docker.DockerClient
 ) -> None:
-    numbers = Numbers(cluster, "shared")
+    run(cluster.nodes[0].get_wrapped_container(), "walrusmq", "topics", "create", "shared", "--partitions", "3")
     command = ["consume", "shared", "--follow", "--group", "readers", "--bootstrap", "node-2:9092"]
-    beside = engine.containers.run(image, command, network=cluster.network, detach=True)
-    here: list[int] = []
+    beside = engine.containers.run(image, command, network=cluster.network.name, detach=True)
     consumer = Consumer(
-        {"bootstrap.servers": cluster.bootstrap, "group.id": "readers"}
+        {"bootstrap.servers": cluster.bootstrap, "group.id": "readers", "auto.commit.interval.ms": 200}
         | {"auto.offset.reset": "earliest", "partition.assignment.strategy": "cooperative-sticky"}
     )
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, **PERSISTENT})
+    here: list[bytes] = []
 
-    def take() -> None:
-        here.extend(int(message.value() or b"") for message in consumer.consume(1000, 0.1) if message.error() is None)
-
-    def shares() -> bool:
-        take()
-        return 0 < len(consumer.assignment()) < PARTITIONS
-
-    def has_all() -> bool:
-        take()
-        return len(here) + len(beside.logs(stderr=False).split()) >= RECORDS
+    def read_by_both() -> list[int]:
+        here.extend(message.value() for message in consumer.consume(1000, 0.1) if message.error() is None)
+        return sorted(map(int, here + beside.logs(stderr=False).split()))
 
     try:
         consumer.subscribe(["shared"])
-        until(shares)
-        numbers.send()
-        numbers.finish()
-        until(has_all)
-        there = [int(value) for value in beside.logs(stderr=False).split()]
+        until(lambda: not read_by_both() and 0 < len(consumer.assignment()) < PARTITIONS)
+        for number in range(900):
+            producer.produce("shared", str(number), partition=number % PARTITIONS)
+        run(beside, "sh", "-c", "seq 900 1799 | walrusmq produce shared --bootstrap node-3:9092")
+        until(lambda: not producer.flush(0) and len(read_by_both()) >= 1800)
+        assert read_by_both() == list(range(1800))
+        wait_for_series(prometheus, 'sum(kafka_consumergroup_current_offset{consumergroup="readers"}) == 1800')
     finally:
         beside.remove(force=True, v=True)
         consumer.close()
-    assert here
-    assert there
-    assert sorted(here + there) == list(range(RECORDS))
-    told = cluster.nodes[0].exec(["walrusmq", "state", "shared", "--bootstrap", "node-1:9092"]).output
-    assert set(json.loads(told)["segment_leaders"].values()) == {1, 2, 3}
+    assert 0 < len(here) < 1800
+    assert len(segment_holders(cluster, "shared")) > 1
+    wait_for_series(prometheus, "count(sum by (node) (walrus_segment_rollovers_total) > 0) >= 3")
 
 
 @contextmanager
-def killed(node: WalrusMQContainer, _: Cluster) -> Iterator[None]:
-    node.get_wrapped_container().kill("SIGKILL")
-    yield
-    node.get_wrapped_container().start()
+def killed(node: Container) -> Iterator[None]:
+    node.kill("SIGKILL")
+    try:
+        yield
+    finally:
+        node.start()
 
 
 @contextmanager
-def paused(node: WalrusMQContainer, _: Cluster) -> Iterator[None]:
-    node.get_wrapped_container().pause()
-    yield
-    node.get_wrapped_container().unpause()
+def paused(node: Container) -> Iterator[None]:
+    node.pause()
+    try:
+        yield
+    finally:
+        node.unpause()
 
 
 @contextmanager
-def cut_off(node: WalrusMQContainer, cluster: Cluster) -> Iterator[None]:
-    """The other nodes and this one don't hear each other. Clients on the host reach them all."""
+def cut_off(node: Container) -> Iterator[None]:
+    """Drop all packets between this node and the others. Clients and Prometheus still reach it."""
     if os.geteuid() or shutil.which("nsenter") is None or shutil.which("iptables") is None:
         pytest.skip("needs root, nsenter and iptables")
-
-    def iptables(*arguments: str) -> None:
-        inside = ["nsenter", "-t", str(state["State"]["Pid"]), "-n", "iptables"]
-        subprocess.run([*inside, *arguments], check=True, capture_output=True, timeout=PATIENCE_S)
-
-    state = _inspected(node)
-    for other in cluster.nodes:
-        if other is not node:
-            address = _inspected(other)["NetworkSettings"]["Networks"][cluster.network]["IPAddress"]
-            iptables("-A", "INPUT", "-s", address, "-j", "DROP")
-            iptables("-A", "OUTPUT", "-d", address, "-j", "DROP")
-    yield
-    iptables("-F")
+    node.reload()
+    iptables = ["nsenter", "-t", str(node.attrs["State"]["Pid"]), "-n", "iptables"]
+    try:
+        for chain, side in product(("INPUT", "OUTPUT"), ("--sport", "--dport")):
+            subprocess.run([*iptables, "-A", chain, "-p", "tcp", side, "9093", "-j", "DROP"], check=True)
+        yield
+    finally:
+        subprocess.run([*iptables, "-F"], check=True)
 
 
-def _inspected(node: WalrusMQContainer) -> dict[str, dict]:  # type: ignore[type-arg]
-    container = node.get_wrapped_container()
-    container.reload()
-    attributes: dict[str, dict] = container.attrs  # type: ignore[type-arg]
-    return attributes
-
-
-@pytest.mark.parametrize(("number", "fault"), [(1, killed), (2, paused), (3, cut_off)])
+@pytest.mark.parametrize(
+    ("fault", "number", "metric"), [(killed, 1, "up"), (paused, 2, "up"), (cut_off, 3, "walrus_ready")]
+)
 def test_no_record_is_lost_when_a_node_is(
-    cluster: Cluster, number: int, fault: Callable[[WalrusMQContainer, Cluster], AbstractContextManager[None]]
+    cluster: ContainerCluster,
+    prometheus: Container,
+    fault: Callable[[Container], AbstractContextManager[None]],
+    number: int,
+    metric: str,
 ) -> None:
-    numbers = Numbers(cluster, fault.__name__)
-    others = [node for node in cluster.nodes if node is not cluster.nodes[number - 1]]
-    numbers.send()
-    with fault(cluster.nodes[number - 1], cluster):
-        numbers.send()
-        until(lambda: all(cluster.live_nodes(node) == 2 for node in others))
-        numbers.send()
-    numbers.finish()
-    until(lambda: all(cluster.live_nodes(node) == 3 for node in cluster.nodes))
-    assert read(cluster, fault.__name__, 3 * RECORDS) == numbers.acknowledged
-    assert sum(map(len, numbers.acknowledged.values())) == 3 * RECORDS
+    victim = cluster.nodes[number - 1]
+    others = [node.get_bootstrap_server() for node in cluster.nodes if node is not victim]
+    series = f'{metric}{{node="{number}"}}'
+    with CheckedTraffic(cluster.bootstrap, fault.__name__) as traffic:
+        traffic.wait_for_progress()
+        wait_for_series(prometheus, f"{series} == 1")
+        with fault(victim.get_wrapped_container()):
+            until(lambda: all(live_nodes(other) == len(others) for other in others))
+            wait_for_series(prometheus, f"{series} == 0")
+        cluster.wait_for_all()
+        traffic.wait_for_progress()
+    traffic.read_again()
+    wait_for_series(prometheus, f"{series} == 1")
+    wait_for_series(
+        prometheus, f'sum(kafka_topic_partition_current_offset{{topic="{fault.__name__}"}}) == {traffic.sent}'
+    )
 
 
-def test_the_cluster_comes_back_with_all_records_after_all_nodes_have_stopped(cluster: Cluster) -> None:
-    numbers = Numbers(cluster, "stopped")
-    numbers.send()
-    numbers.finish()
-    containers = [node.get_wrapped_container() for node in cluster.nodes]
-    for container in containers:
-        container.stop()
-    for container in reversed(containers):  # so they also change their addresses
-        container.start()
-    until(lambda: all(cluster.live_nodes(node) == 3 for node in cluster.nodes))
-    assert read(cluster, "stopped", RECORDS) == numbers.acknowledged
+def test_a_node_without_a_majority_is_alive_but_not_ready(cluster: ContainerCluster) -> None:
+    first, second, third = (node.get_wrapped_container() for node in cluster.nodes[:3])
+    _, *health_check = first.attrs["Config"]["Healthcheck"]["Test"]
+    with killed(second), killed(third):
+        until(lambda: get(first, "/readyz")[0] == 503)
+        code, output = first.exec_run(health_check)
+        assert code == 1
+        assert b"majority" in output
+        assert get(first, "/healthz")[0] == 200
+    until(lambda: first.exec_run(health_check) == (0, b"ready\n"))
+    cluster.wait_for_all()
+
+
+def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, prometheus: Container) -> None:
+    with CheckedTraffic(cluster.bootstrap, "growth") as traffic:
+        traffic.wait_for_progress()
+        cluster.new_node().start()
+        until(lambda: len(cluster.nodes) in segment_holders(cluster, "growth"))
+        wait_for_series(prometheus, f'walrus_entries_appended_total{{node="{len(cluster.nodes)}"}} > 0')
+    traffic.read_again()
+
+
+def test_a_node_with_a_full_disk_loses_nothing_and_recovers_without_a_restart(
+    cluster: ContainerCluster, prometheus: Container
+) -> None:
+    small = cluster.new_node(type="tmpfs", device="tmpfs", o="size=80m,uid=10001").start().get_wrapped_container()
+    number = len(cluster.nodes)
+    with CheckedTraffic(cluster.bootstrap, "full", record_bytes=5000) as traffic:
+        run(small, "walrusmq", "topics", "alter", "full", "--config", "walrus.segment.entries=1000000")
+        until(lambda: small.exec_run(f"walrusmq rollover full --to {number}").exit_code == 0)
+        traffic.wait_for_progress()
+        assert b"No space left" in small.exec_run("cp /dev/zero /data/ballast").output
+        until(lambda: "No space left" in get(small, "/readyz")[1])
+        wait_for_series(prometheus, f'walrus_failed_writes_total{{node="{number}"}} > 0')
+        assert len(run(small, "walrusmq", "consume", "full", "--max", "150").split()) == 150
+        run(small, "rm", "/data/ballast")
+        traffic.wait_for_progress()
+    traffic.read_again()
+    wait_for_series(prometheus, f'walrus_ready{{node="{number}"}} == 1')

@@ -1,23 +1,96 @@
-"""The file for Docker Compose. Nothing is started: its ports may be taken."""
+"""deploy/compose.yaml, run by Docker Compose."""
 
 from __future__ import annotations
 
+import re
 import shutil
+import socket
 import subprocess
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
+import docker
 import pytest
+import yaml
+from docker.models.containers import Container
+from support.containers import run, wait_for_series
+
+from benchmarks.containers import CheckedTraffic
 
 FILE = Path(__file__).parents[2] / "deploy" / "compose.yaml"
+NODES = ("node-1", "node-2", "node-3")
+HOST_PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+|(?<=localhost:)\d+")
 
 
-@pytest.mark.parametrize("compose", [["docker", "compose"], ["docker-compose"]], ids=" ".join)
-def test_old_and_new_compose_read_the_file(compose: list[str]) -> None:
-    is_here = shutil.which(compose[0]) and not subprocess.run([*compose, "version"], capture_output=True).returncode
-    if not is_here:
-        pytest.skip(f"needs {' '.join(compose)}")
-    done = subprocess.run(
-        [*compose, "-f", str(FILE), "config"], capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert all(f"node-{number}:" in done.stdout for number in (1, 2, 3))
+@pytest.fixture(scope="module")
+def program() -> list[str]:
+    for words in (["docker", "compose"], ["docker-compose"]):
+        if shutil.which(words[0]) and not subprocess.run([*words, "version"], capture_output=True).returncode:
+            return words
+    pytest.skip("needs Docker Compose")
+
+
+def with_free_ports(text: str) -> str:
+    with ExitStack() as stack:
+        free = {port: stack.enter_context(socket.create_server(("", 0))) for port in set(HOST_PORT.findall(text))}
+        return HOST_PORT.sub(lambda port: str(free[port[0]].getsockname()[1]), text)
+
+
+@pytest.fixture
+def compose(
+    program: list[str], image: str, base_image: str, prometheus_program: str, tmp_path: Path
+) -> Iterator[Callable[..., str]]:
+    """Runs Compose on the file, with free ports, local images, and an application that waits for healthy nodes."""
+    content = yaml.safe_load(with_free_ports(FILE.read_text()))
+    services = content["services"]
+    for name in NODES:
+        services[name]["image"] = image
+        del services[name]["build"]
+    services["prometheus"] |= {"image": base_image, "entrypoint": "/bin/prometheus"}
+    services["prometheus"]["volumes"].append(f"{prometheus_program}:/bin/prometheus:ro")
+    services["application"] = {
+        "image": image,
+        "environment": {"WALRUS_BOOTSTRAP": "node-3:9092"},
+        "depends_on": {name: {"condition": "service_healthy"} for name in NODES},
+        "command": ["produce", "greetings", "hello"],
+    }
+    copy = tmp_path / FILE.name
+    copy.write_text(yaml.safe_dump(content))
+    options = ["-f", copy, "--project-directory", FILE.parent, "-p", f"walrusmq-{uuid.uuid4().hex}"]
+
+    def compose(*arguments: str) -> str:
+        done = subprocess.run([*program, *options, *arguments], capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    yield compose
+    compose("down", "--volumes", "--timeout", "0")
+
+
+def test_compose_accepts_the_file_as_it_is(program: list[str]) -> None:
+    subprocess.run([*program, "-f", FILE, "config", "--quiet"], check=True)
+
+
+def test_the_cluster_keeps_its_records_through_down_and_up(
+    compose: Callable[..., str], engine: docker.DockerClient
+) -> None:
+    def container(service: str) -> Container:
+        return engine.containers.get(compose("ps", "-a", "-q", service))
+
+    def up() -> None:
+        compose("up", "-d", "application", "prometheus")
+        application = container("application")
+        assert application.wait()["StatusCode"] == 0, application.logs()
+
+    up()
+    with CheckedTraffic(compose("port", "node-1", "9092"), "orders") as traffic:
+        traffic.wait_for_progress()
+    compose("down")
+    up()
+    traffic.read_again()
+    assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
+    prometheus = container("prometheus")
+    wait_for_series(prometheus, "sum(walrus_ready) == 3")
+    wait_for_series(prometheus, f'sum(kafka_topic_partition_current_offset{{topic="orders"}}) == {traffic.sent}')

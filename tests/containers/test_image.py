@@ -11,15 +11,26 @@ from pathlib import Path
 
 import docker
 import pytest
+from confluent_kafka.admin import AdminClient
+from docker.errors import ContainerError
 from support.confluent import consume, produce
+from support.containers import get, run
+from support.pages import commands, snippets
 from support.samples import Sample
 from testcontainers.core.network import Network
 
+from benchmarks.containers import HTTP_PORT, CheckedTraffic, until
 from walrusmq.testing import WalrusMQContainer
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
 MAX_ADDED_BYTES = 80_000_000
-pytestmark = pytest.mark.timeout(300)
+WITH_SLOW_DISK = """
+import os, time, walrusmq.cli
+pwrite = os.pwrite
+os.pwrite = lambda *arguments: time.sleep(0.06) or pwrite(*arguments)
+walrusmq.cli.main(["serve"])
+"""
+CLUSTER_ID, OTHER_CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg", "q1Sh-9_ISia_zwGINzRvyQ"
 
 
 @pytest.fixture
@@ -30,32 +41,89 @@ def volume(engine: docker.DockerClient) -> Iterator[str]:
     engine.volumes.get(name).remove()
 
 
-def test_records_outlive_the_container_and_it_stops_in_an_orderly_way(image: str, volume: str) -> None:
-    settings = {"read_only": True, "volumes": [(volume, "/data", "rw")]}
-    with WalrusMQContainer(image, **settings) as kafka:
+def test_a_new_container_adopts_the_ids_and_records_of_its_volume_and_refuses_other_ids(
+    image: str, volume: str, engine: docker.DockerClient
+) -> None:
+    volumes = [(volume, "/data", "rw")]
+    with WalrusMQContainer(image, volumes=volumes, env={"WALRUS_NODE_ID": "7"}).with_cluster_id(CLUSTER_ID) as kafka:
         produce(kafka.get_bootstrap_server(), "greetings", [Sample(None, b"hello")])
         container = kafka.get_wrapped_container()
         container.stop()
         assert container.wait()["StatusCode"] == 0
         assert "message=stopped" in container.logs().decode()
-    with WalrusMQContainer(image, **settings) as kafka:
+    for name, stored, given in [("node", "7", "8"), ("cluster", CLUSTER_ID, OTHER_CLUSTER_ID)]:
+        advice = f"belongs to {name}.id {stored}, but .* {given}: .* leave {name}.id out .* another data.dir"
+        with pytest.raises(ContainerError, match=advice):
+            engine.containers.run(image, f"serve --{name}-id {given}", volumes=[f"{volume}:/data"], remove=True)
+    with WalrusMQContainer(image, volumes=volumes) as kafka:
         (received,) = consume(kafka.get_bootstrap_server(), "greetings", 1)
-    assert received.record.value == b"hello"
+        cluster = AdminClient({"bootstrap.servers": kafka.get_bootstrap_server()}).list_topics(timeout=60)
+    assert (received.record.value, cluster.cluster_id, list(cluster.brokers)) == (b"hello", CLUSTER_ID, [7])
 
 
-def test_a_client_in_another_container_reaches_the_broker_by_its_name(image: str, engine: docker.DockerClient) -> None:
-    with Network() as network, WalrusMQContainer(image, network=network, network_aliases=["kafka"]) as kafka:
+def test_clients_on_the_host_and_in_two_networks_each_get_an_address_that_they_reach(
+    image: str, engine: docker.DockerClient
+) -> None:
+    with (
+        Network() as first,
+        Network() as second,
+        WalrusMQContainer(image, network=first, network_aliases=["kafka"]) as kafka,
+    ):
+        second.connect(kafka.get_container_id(), ["kafka"])
         produce(kafka.get_bootstrap_server(), "greetings", [Sample(None, b"hello")])
-        command = ["consume", "greetings", "--max", "1", "--bootstrap", "kafka:9092"]
-        told = engine.containers.run(image, command, network=network.name, remove=True)
-    assert "hello" in told.decode()
+        for network in (first, second):
+            command = "consume greetings --bootstrap kafka:9092"
+            assert engine.containers.run(image, command, network=network.name, remove=True) == b"hello\n"
 
 
-def test_the_health_check_passes_once_the_broker_is_ready(image: str, engine: docker.DockerClient) -> None:
+def test_a_client_is_served_the_moment_that_the_node_says_it_is_ready(image: str, engine: docker.DockerClient) -> None:
+    script = """if True:
+        import socket, subprocess, time, urllib.request
+        subprocess.Popen(["walrusmq", "serve"], stdout=subprocess.DEVNULL)
+        while True:
+            try:
+                urllib.request.urlopen("http://127.0.0.1:9094/readyz")
+                break
+            except OSError:
+                time.sleep(0.005)
+        socket.create_connection(("127.0.0.1", 9092)).close()
+        subprocess.run("walrusmq produce greetings hello >&2 && walrusmq consume greetings", shell=True, check=True)
+    """
+    assert engine.containers.run(image, entrypoint=["python", "-c", script], remove=True) == b"hello\n"
+
+
+def test_the_health_check_is_quick_follows_the_port_and_ignores_proxies(
+    image: str, engine: docker.DockerClient
+) -> None:
     _, *command = engine.images.get(image).attrs["Config"]["Healthcheck"]["Test"]
-    with WalrusMQContainer(image) as kafka:
-        code, output = kafka.exec(command)
-    assert code == 0, output
+    timed = ["bash", "-c", 'TIMEFORMAT="%U %S"; { time "$@"; } 2>&1', "-", *command]
+    environment = {"WALRUS_HTTP_LISTEN": "0.0.0.0:8080", "http_proxy": "http://127.0.0.1:1"}
+    with WalrusMQContainer(image, env=environment) as kafka:
+        runs = [run(kafka.get_wrapped_container(), *timed).split() for _ in range(5)]
+    assert {answer for answer, _, _ in runs} == {"ready"}
+    assert min(float(user_s) + float(system_s) for _, user_s, system_s in runs) < 0.1
+
+
+@pytest.mark.parametrize("entrypoint", [None, ["python", "-c", WITH_SLOW_DISK]], ids=["normal disk", "slow disk"])
+def test_it_serves_with_half_a_cpu_64_mb_a_read_only_root_and_no_capabilities(
+    image: str, entrypoint: list[str] | None
+) -> None:
+    limits = {"nano_cpus": 500_000_000, "mem_limit": "64m", "memswap_limit": "64m"}
+    with WalrusMQContainer(
+        image,
+        entrypoint=entrypoint,
+        read_only=True,
+        cap_drop=["ALL"],
+        security_opt=["no-new-privileges"],
+        ports=[HTTP_PORT],
+        **limits,
+    ) as kafka:
+        bootstrap, burst = kafka.get_bootstrap_server(), [Sample(None, bytes(100_000))] * 700  # more than its memory
+        produce(bootstrap, "burst", burst)
+        assert [each.record for each in consume(bootstrap, "burst", len(burst))] == burst
+        with CheckedTraffic(bootstrap, "steady") as traffic:
+            traffic.wait_for_progress()
+        assert get(kafka.get_wrapped_container(), "/metrics")[0] == 200
 
 
 def test_the_image_is_small_and_runs_without_privileges(
@@ -72,3 +140,16 @@ def test_the_test_on_the_page_about_tests_passes(image: str, tmp_path: Path) -> 
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_commands_on_the_page_about_containers_work(image: str, volume: str, engine: docker.DockerClient) -> None:
+    """With a free name and port. The fixture has built the image."""
+    page = (re.sub(r"(?<=[ecv] )walrus\b", volume, snippet) for snippet in snippets("docs/containers.md"))
+    (_build, start), use, *_ = map(commands, page)
+    subprocess.run(start.replace("9092:9092", ":9092"), shell=True, check=True)
+    container = engine.containers.get(volume)
+    try:
+        until(lambda: b" ready on " in container.logs())
+        assert b"controller" in subprocess.check_output(" && ".join(use), shell=True)
+    finally:
+        container.remove(force=True)
