@@ -188,9 +188,10 @@ class CheckedTraffic:
             consumer.subscribe([self._topic])
             while not is_done():
                 for message in consumer.consume(1000, POLL_S):
-                    if message.error() is not None:
+                    if message.error() is None:
+                        self._count(message, read)
+                    elif message.error().code() != KafkaError.UNKNOWN_TOPIC_OR_PART:  # a node may lag behind
                         raise RuntimeError(f"the consumer got an error: {message.error()}")
-                    self._count(message, read)
         finally:
             consumer.close()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import compileall
+import os
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,10 @@ from clients.compat.programs import Workshop
 from hypothesis import settings
 
 import walrusmq
+
+# testcontainers reads these at its import. The tests remove their containers themselves. Docker runs on this machine.
+os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
+os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 
 settings.register_profile("without_deadline", deadline=None)
 settings.load_profile("without_deadline")  # an example that takes long on a busy machine is no fault

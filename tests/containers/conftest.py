@@ -17,10 +17,6 @@ import docker
 import pytest
 from docker.errors import BuildError, DockerException, ImageNotFound
 
-# testcontainers reads these at its import. The tests remove their containers themselves. Docker runs on this machine.
-os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
-os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
-
 SOURCES = Path(__file__).parents[2]
 
 

@@ -98,11 +98,11 @@ def killed(node: Container) -> Iterator[None]:
 
 @contextmanager
 def paused(node: Container) -> Iterator[None]:
-    node.pause()
+    node.kill("SIGSTOP")  # `docker pause` can fail on a busy machine
     try:
         yield
     finally:
-        node.unpause()
+        node.kill("SIGCONT")
 
 
 @contextmanager

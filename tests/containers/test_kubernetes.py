@@ -153,7 +153,8 @@ def test_a_rolling_update_drains_each_pod_and_loses_nothing(kubelet: Kubelet, im
         shell("walrusmq topics create orders --partitions 6")
         producing = threads.submit(shell, f"({numbers}) | walrusmq produce orders")
         for number in (2, 1, 0):
-            assert re.search("hands over.*leads nothing", kubelet.pre_stop(number), re.DOTALL)
+            (node_id,) = re.findall(r"ready on .* node (\d+),", kubelet.pods[number].logs().decode())
+            assert f"node {node_id} leads nothing" in kubelet.pre_stop(number)
             kubelet.stop(number)
             kubelet.start(number)
             kubelet.wait_until_ready()
