@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from support.broker_process import free_address
 from support.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -52,6 +53,13 @@ def test_a_node_recovers_without_the_lost_ones(cluster: Terminal) -> None:
     cluster.run(recover, typed="y\n")
     cluster.serve(serve)
     assert cluster.run("walrusmq topics list --quiet") == "logs\n"
+
+
+def test_a_gateway_serves_clients(terminal: Terminal) -> None:
+    (serve,) = snippets("docs/gateway.md")
+    address = free_address()
+    terminal.serve(serve.replace("0.0.0.0:9095", address))
+    assert terminal.run(f"walrusmq produce logs hello --bootstrap {address}") == "sent 1 record to logs\n"
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:

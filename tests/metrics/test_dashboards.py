@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
+from support.pages import snippets
 from support.prometheus import BOARDS, DEPLOY, PATIENCE_S, Prometheus, running_prometheus
 from support.shop import SETTINGS, open_shop
 
@@ -90,6 +91,11 @@ def test_the_queries_of_community_boards_have_data(prometheus: Prometheus, metri
     ]
     series = f"kafka_{metric}{{{', '.join(matchers)}}}"
     prometheus.wait_for(f"sum by ({labels}) ({use % series})")
+
+
+def test_the_query_in_the_docs_has_data(prometheus: Prometheus) -> None:
+    (query,) = snippets("docs/metrics.md", "promql")
+    prometheus.wait_for(query)
 
 
 def test_every_recording_rule_has_data(prometheus: Prometheus) -> None:

@@ -87,6 +87,7 @@ class SimulatedPartition:
         self.producers = Producers()
         self.on_full: Callable[[Any, str], Any] | None = None
         self.recovery = None
+        self.high_position = 0  # only metrics read it
         self.sealed: SealedSegment | None = None
         self.is_open = True
         self.is_gone = self.takes_directly = self.is_rolling = False
