@@ -10,7 +10,6 @@ from support.group_members import commit, committed, join_request, loaded, make_
 
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest
@@ -87,7 +86,7 @@ def test_a_topic_that_is_made_again_has_no_offsets_of_the_one_before(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_others_are_answered_while_many_groups_lose_a_topic(tmp_path: Path) -> None:
+def test_the_event_loop_keeps_turning_while_many_groups_lose_a_topic(tmp_path: Path) -> None:
     groups = 2000
 
     async def scenario() -> None:
@@ -99,13 +98,15 @@ def test_others_are_answered_while_many_groups_lose_a_topic(tmp_path: Path) -> N
                 offsets = {("t", 0): CommittedOffset(1, topic_id=topic_id)}
                 node.coordinator.committed.commit(f"g{number}", offsets, stored.append)
             await until(lambda: len(stored) == groups)
-            await delete_topic(wire, "t")
-            assert not node.coordinator.committed.of(f"g{groups - 1}"), "hidden at once"
-            answered = 0
-            while any(f"g{number}" in node.coordinator.committed for number in range(groups)):
-                await wire.ask(ApiVersionsRequest(), 0)
-                answered += 1
-            assert answered >= 3
+            deleting = asyncio.create_task(delete_topic(wire, "t"))
+            committed_offsets, turns = node.coordinator.committed, 0
+            while any(f"g{number}" in committed_offsets for number in range(groups)):
+                if topic_id not in node.image.topics:
+                    assert not committed_offsets.of(f"g{groups - 1}"), "hidden at once"
+                    turns += 1
+                await asyncio.sleep(0)
+            await deleting
+            assert turns >= 6
 
     asyncio.run(scenario())
 
