@@ -197,3 +197,18 @@ def test_the_clients_work_with_uvloop(bootstrap: str, topic: str) -> None:
         return await stored(bootstrap, topic)
 
     assert [record.value for record in uvloop.run(send_and_read())] == [b"x"]
+
+
+async def test_each_delivery_of_a_mixed_stream_names_its_own_record(bootstrap: str, topic: str) -> None:
+    """Runs of bare values end at keys, headers, full batches and new milliseconds. The broker makes us split them."""
+    chance = random.Random(1)
+    async with Admin(bootstrap) as admin, Producer(bootstrap, compression_type=None, batch_bytes=30_000) as producer:
+        await admin.create_topic(topic, partitions=2, configs={"max.message.bytes": "5000"})
+        deliveries = {b"first": producer.send_nowait(topic, b"first")}
+        await producer.flush()
+        for number in range(5000):
+            (how,) = chance.choices([{}, {"key": b"k"}, {"headers": {"h": "1"}}, {"partition": 1}], [100, 1, 1, 1])
+            deliveries[b"%d" % number] = await producer.enqueue(topic, b"%d" % number, **how)
+    assert {record.value: record[:4] for record in await stored(bootstrap, topic)} == {
+        value: delivery.result() for value, delivery in deliveries.items()
+    }

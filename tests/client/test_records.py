@@ -79,6 +79,18 @@ def test_one_odd_record_in_a_run_of_equal_ones_survives(usual: tuple, odd: tuple
         assert [each[2:] for each in decode("t", 0, *unpack(batch))] == expected
 
 
+@pytest.mark.parametrize("lengths", [[0], [57], [100], [1, 57, 58, 200]])
+@pytest.mark.parametrize("counts", [[1, 1], [63, 1, 64], [200, 8100, 3]])
+def test_runs_are_encoded_like_single_records(lengths: list[int], counts: list[int]) -> None:
+    records = []
+    for number, count in enumerate(counts):
+        values = [bytes([at % 256]) * lengths[at % len(lengths)] for at in range(count)]
+        records += (START + 100 * number, None, values, encoding.NO_HEADERS, START, b"k", None, encoding.NO_HEADERS)
+    single = encoding.without_runs(records)
+    assert encoding.encode_batch(records, Codec.NONE, 1, 0, 0) == encoding.encode_batch(single, Codec.NONE, 1, 0, 0)
+    assert encoding.timestamps_of(records) == single[:: encoding.FIELDS]
+
+
 def test_a_batch_of_more_records_than_two_bytes_can_number() -> None:
     records = [(START, None, b"x", ())] * 20_000
     header, body = unpack(encode_batch(records, Codec.NONE, -1, -1, -1))

@@ -11,6 +11,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from walrusmq.client.batch import CLOSED, Batch, Delivery, PartitionQueue
+from walrusmq.client.encoding import NO_HEADERS
 from walrusmq.client.partitioner import partition_for
 
 MAX_SEQUENCE = 2**31 - 1
@@ -44,6 +45,34 @@ class TopicQueue:
         return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
 
 
+class Run:
+    """Values without key and headers that follow the last record of a batch, within the same millisecond.
+
+    The producer appends to it directly. The accumulator does the bookkeeping for all of them when the run ends.
+    """
+
+    __slots__ = (
+        "batch",
+        "from_s",
+        "granted_bytes",
+        "next_index",
+        "room_bytes",
+        "timestamp_ms",
+        "topic",
+        "until_s",
+        "values",
+    )
+
+    def __init__(self, batch: Batch, timestamp_ms: int, room_bytes: int) -> None:
+        self.batch = batch
+        self.topic = batch.queue.topic
+        self.timestamp_ms = timestamp_ms
+        self.from_s, self.until_s = timestamp_ms / 1000, (timestamp_ms + 1) / 1000
+        self.room_bytes = self.granted_bytes = room_bytes
+        self.next_index = batch.count
+        self.values: list[bytes] = []
+
+
 class Accumulator:
     """All records that a producer holds. ``wake`` is called for each new batch, with whether a full one waits."""
 
@@ -52,6 +81,7 @@ class Accumulator:
     ) -> None:
         self.allowance_bytes = 0
         """Counts down with each record. While it is positive, the producer needn't check anything else."""
+        self.run: Run | None = None
         self._reserved_bytes = 0
         """What is held, plus the allowance."""
         self._failed: deque[Batch] = deque()
@@ -70,7 +100,8 @@ class Accumulator:
     @property
     def size_bytes(self) -> int:
         """Roughly what the records take that are neither delivered nor failed."""
-        return self._reserved_bytes - self.allowance_bytes
+        in_run_bytes = 0 if self.run is None else self.run.granted_bytes - self.run.room_bytes
+        return self._reserved_bytes - self.allowance_bytes + in_run_bytes
 
     def holds_records_from(self, time: float) -> bool:
         """Whether a record that was taken by then may still be on its way."""
@@ -81,11 +112,14 @@ class Accumulator:
 
     def allow(self, size_bytes: int) -> None:
         """Set the allowance."""
+        self._end_run()
         self._reserved_bytes = self.size_bytes + size_bytes
         self.allowance_bytes = size_bytes
 
     def add(self, topic: str, partition: int | None, record: Fields, size_bytes: int) -> Delivery:
         """Take a record. This is the hot path of a producer."""
+        if self.run is not None:
+            self._end_run()
         try:
             queues = self._topics[topic]
         except KeyError:
@@ -100,12 +134,25 @@ class Accumulator:
             batch = self._find_batch(queues, partition, record[1], size_bytes)
             grown_bytes = batch.size_bytes + size_bytes
         batch.size_bytes = grown_bytes
-        records = batch.records
         delivery = Delivery()
         delivery.batch = batch
-        delivery.at = len(records)
-        records += record
+        delivery.index = batch.count
+        batch.count += 1
+        batch.records += record
         return delivery
+
+    def begin_run(self, batch: Batch, timestamp_ms: int) -> None:
+        """Let values follow the record that was just added to this batch."""
+        self.run = Run(batch, timestamp_ms, min(self.allowance_bytes, batch.limit_bytes - batch.size_bytes))
+
+    def _end_run(self) -> None:
+        run, self.run = self.run, None
+        if run is not None and run.values:
+            size_bytes = run.granted_bytes - run.room_bytes
+            self.allowance_bytes -= size_bytes
+            run.batch.size_bytes += size_bytes
+            run.batch.count = run.next_index
+            run.batch.records += (run.timestamp_ms, None, run.values, NO_HEADERS)
 
     def _find_batch(self, queues: TopicQueue, partition: int | None, key: bytes | None, size_bytes: int) -> Batch:
         """The last batch of the partition where the record belongs, or a new one if it has no room."""
@@ -136,7 +183,7 @@ class Accumulator:
             self.unplaced[queues.name] = self._now()
             self._wake(True)
         delivery = Delivery()
-        delivery.batch, delivery.at = queues.waiting, 0
+        delivery.batch, delivery.index = queues.waiting, 0
         queues.unplaced.append((delivery, record, partition, size_bytes))
         return delivery
 
@@ -148,7 +195,7 @@ class Accumulator:
         for delivery, record, wanted, size_bytes in unplaced:
             if wanted is None or wanted < partitions:
                 placed = self.add(topic, wanted, record, size_bytes)
-                delivery.batch, delivery.at = placed.batch, placed.at
+                delivery.batch, delivery.index = placed.batch, placed.index
                 placed.batch.deadline = min(placed.batch.deadline, waiting.deadline)
             else:
                 delivery.batch = Batch(waiting.queue, 0, CLOSED)
@@ -176,6 +223,7 @@ class Accumulator:
 
     def take(self, queue: PartitionQueue) -> Batch:
         """Take the next batch of a ready queue, to send it."""
+        self._end_run()
         del self.ready[queue]
         batch = queue.in_flight = queue.batches.popleft()
         batch.limit_bytes = CLOSED
@@ -215,6 +263,7 @@ class Accumulator:
 
     def fail_all(self, error: BaseException) -> None:
         """Fail everything that is left."""
+        self._end_run()
         for topic in list(self.unplaced):
             self.fail_unplaced(topic, error)
         while self._unfinished:

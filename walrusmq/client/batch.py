@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple
 
-from walrusmq.client.encoding import FIELDS, Unsent, encode_batch
+from walrusmq.client.encoding import FIELDS, Unsent, encode_batch, timestamps_of, without_runs
 from walrusmq.client.errors import ClientError
 from walrusmq.protocol.records.compression import Codec
 
@@ -39,12 +39,11 @@ class Delivery:
     It has the methods of a future, but is much cheaper to make. Cancelling a wait doesn't withdraw the record.
     """
 
-    __slots__ = ("at", "batch")
+    __slots__ = ("batch", "index")
 
     # The accumulator sets both. A constructor would add a quarter to the cost of a record.
     batch: Batch
-    at: int
-    """Where the record's fields begin in the batch."""
+    index: int
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
         if not self.done():
@@ -62,9 +61,8 @@ class Delivery:
         if (error := self.exception()) is not None:
             raise error.with_traceback(None)  # thousands of records may share it
         queue, offset = self.batch.queue, self.batch.base_offset
-        index = self.at // FIELDS
-        offset = offset + index if offset >= 0 else offset
-        return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[index])
+        offset = offset + self.index if offset >= 0 else offset
+        return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[self.index])
 
     def exception(self) -> BaseException | None:
         """Why the record wasn't stored; None if it was. Raises InvalidStateError while it is on its way."""
@@ -86,8 +84,8 @@ class Delivery:
 
     def _find_batch(self) -> Batch:
         """The batch that has the record now. It may have been split."""
-        while self.batch.rest is not None and self.at >= self.batch.rest_from:
-            self.at -= self.batch.rest_from
+        while self.batch.rest is not None and self.index >= self.batch.rest_from:
+            self.index -= self.batch.rest_from
             self.batch = self.batch.rest
         return self.batch
 
@@ -126,6 +124,7 @@ class Batch:
     __slots__ = (
         "attempts",
         "base_offset",
+        "count",
         "deadline",
         "error",
         "is_done",
@@ -154,6 +153,7 @@ class Batch:
         self.limit_bytes = limit_bytes
         """No record is added that would make it larger. CLOSED: none at all."""
         self.size_bytes = 0
+        self.count = 0
         self.records: Unsent = []
         self.rest: Batch | None = None
         """The batch that has the records from ``rest_from`` on, if this one has been split."""
@@ -168,11 +168,6 @@ class Batch:
         self.timestamps: list[int] = []
         """Once it is done. The records themselves needn't be kept."""
 
-    @property
-    def count(self) -> int:
-        """The number of records, until the batch is done."""
-        return len(self.records) // FIELDS
-
     def encode(self, codec: Codec) -> bytearray:
         """The bytes for the broker: the same each time, so that it knows them again. Raises CodecMissing."""
         if self.packed is None:
@@ -184,7 +179,7 @@ class Batch:
     def succeed(self, base_offset: int, log_append_time: int) -> None:
         """The records are stored. ``log_append_time`` is -1 if they keep their own timestamps."""
         self.base_offset = base_offset
-        self.timestamps = self.records[::FIELDS] if log_append_time < 0 else [log_append_time] * self.count
+        self.timestamps = timestamps_of(self.records) if log_append_time < 0 else [log_append_time] * self.count
         self.finish()
 
     def finish(self, error: BaseException | None = None) -> None:
@@ -198,8 +193,9 @@ class Batch:
     def split_off(self) -> Batch:
         """Move the second half of the records to a new batch."""
         rest = Batch(self.queue, self.deadline, CLOSED)
-        middle = self.count // 2 * FIELDS
-        rest.records, self.records = self.records[middle:], self.records[:middle]
+        middle, records = self.count // 2, without_runs(self.records)
+        rest.records, self.records = records[middle * FIELDS :], records[: middle * FIELDS]
+        rest.count, self.count = self.count - middle, middle
         rest.rest, rest.rest_from = self.rest, self.rest_from - middle
         self.rest, self.rest_from = rest, middle
         rest.size_bytes = self.size_bytes // 2

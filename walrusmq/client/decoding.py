@@ -12,13 +12,15 @@ from itertools import repeat
 from struct import Struct
 from typing import Any
 
-from walrusmq.client.encoding import FIRST_BYTES, LAST_BYTES, MIN_RUN, ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS
+from walrusmq.client.encoding import FIRST_BYTES, LAST_BYTES, ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import InvalidRecord
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.varints import read_varint
 
+MIN_RUN = 16
+"""Fewer records are faster one by one."""
 MAX_RUN = 512
 """More records at a time wouldn't stay in the processor's cache until they are read."""
 UNLIKE_RECORDS = 128

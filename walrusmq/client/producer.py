@@ -23,7 +23,7 @@ from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
 
 MAX_BATCH_BYTES = 1 << 20
-TURN_BYTES = 64 << 10
+TURN_BYTES = 96 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
@@ -77,6 +77,7 @@ class Producer(Generic[SentK, SentV]):
         self._key_serializer = key_serializer
         self._value_serializer = value_serializer
         self._tracer = tracer
+        self._last_topic: str | None = None
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
         self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, self._wake)
         self._cluster = Cluster(
@@ -155,19 +156,36 @@ class Producer(Generic[SentK, SentV]):
         1000
         """
         accumulator = self._accumulator
+        if headers is None and partition is None and timestamp_ms is None and type(value) is bytes and self._is_plain:
+            run = accumulator.run
+            if key is None and run is not None and topic == run.topic and run.from_s <= time() < run.until_s:
+                room_bytes = run.room_bytes - (RECORD_OVERHEAD_BYTES + len(value))
+                if room_bytes > 0:  # the hottest path, so it calls no method of ours
+                    run.room_bytes = room_bytes
+                    run.values.append(value)
+                    delivery = Delivery()
+                    delivery.batch = run.batch
+                    delivery.index = run.next_index
+                    run.next_index += 1
+                    return delivery
+            if accumulator.allowance_bytes > 0 and (key is None or isinstance(key, bytes)):
+                return self._accept_bytes(topic, key, value)
         if accumulator.allowance_bytes <= 0:
             await self._wait_for_room()
             delivery = self._accept(topic, value, key, headers, partition, timestamp_ms)
             await asyncio.sleep(0)
             return delivery
-        if self._is_plain and type(value) is bytes and headers is None and partition is None and timestamp_ms is None:
-            size_bytes = RECORD_OVERHEAD_BYTES + len(value)
-            if key is None:
-                return accumulator.add(topic, None, (floor(time() * 1000.0), None, value, NO_HEADERS), size_bytes)
-            if isinstance(key, bytes):
-                size_bytes += len(key)
-                return accumulator.add(topic, None, (floor(time() * 1000.0), key, value, NO_HEADERS), size_bytes)
         return self._accept(topic, value, key, headers, partition, timestamp_ms)
+
+    def _accept_bytes(self, topic: str, key: bytes | None, value: bytes) -> Delivery:
+        """Take a record that needs no checks. The second in a row for a topic without a key begins a run."""
+        now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(key or b"") + len(value)
+        delivery = self._accumulator.add(topic, None, (now_ms, key, value, NO_HEADERS), size_bytes)
+        if key is None:
+            if topic == self._last_topic:
+                self._accumulator.begin_run(delivery.batch, now_ms)
+            self._last_topic = topic
+        return delivery
 
     async def _wait_for_room(self) -> None:
         timeout_s = self._accumulator.timeout_s
