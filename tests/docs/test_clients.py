@@ -1,39 +1,42 @@
-"""The programs on the page about the Python clients run as they stand."""
+"""The snippets on the pages about the clients run in order, and print what the pages say."""
 
 from __future__ import annotations
 
+import ast
+import asyncio
+import inspect
 import re
-import subprocess
-import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.broker_process import BrokerProcess
 
-PROGRAMS = re.findall(
-    r"```python\n(import asyncio\n.*?)```", (Path(__file__).parents[2] / "docs" / "clients.md").read_text(), re.DOTALL
-)
-PRINTED = (
-    "the last one is at offset 9\n" + "".join(f"{number} b'{number}'\n" for number in range(10)),
-    "orders-0 0\norders-1 0\norders-2 0\n",
-)
-LIMIT_S = 60.0
+from walrusmq import client
+from walrusmq.testing import Broker
+
+DOCS = Path(__file__).parents[2] / "docs"
+PAGES = ["quick-start.md", "clients.md", "from-aiokafka.md", "integrations.md"]
 
 
-@pytest.fixture(scope="module")
-def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    broker = BrokerProcess(tmp_path_factory.mktemp("broker")).start()
-    yield broker
-    assert broker.stop() == 0
+def snippets(page: str) -> list[tuple[str, str]]:
+    """Each block of Python, with the output that follows it."""
+    return re.findall(r"```python\n(.*?)```\n(?:\n```text\n(.*?)```)?", (DOCS / page).read_text(), re.DOTALL)
 
 
-@pytest.mark.parametrize(
-    ("program", "printed"), list(zip(PROGRAMS, PRINTED, strict=True)), ids=["first steps", "admin"]
-)
-def test_the_program_prints_what_the_page_says(broker: BrokerProcess, program: str, printed: str) -> None:
-    program = program.replace("localhost:9092", broker.bootstrap)
-    done = subprocess.run(
-        [sys.executable, "-"], input=program, capture_output=True, text=True, timeout=LIMIT_S, check=False
-    )
-    assert (done.returncode, done.stdout, done.stderr) == (0, printed, "")
+@pytest.mark.parametrize("page", PAGES)
+def test_the_snippets_print_what_the_page_says(page: str, walrus: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    names: dict[str, object] = {}
+    assert snippets(page)
+    for source, printed in snippets(page):
+        source = source.replace("localhost:9092", walrus.bootstrap_servers)
+        if coroutine := eval(compile(source, page, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT), names):
+            asyncio.run(coroutine)
+        assert capsys.readouterr().out == printed
+
+
+@pytest.mark.parametrize("name", ["Admin", "Consumer", "Delivery", "Producer", "Record"])
+def test_each_public_method_is_in_an_example_that_runs(name: str) -> None:
+    kind = getattr(client, name)
+    in_docstrings = re.findall(r"^ *(?:>>>|\.\.\.) .*", inspect.getsource(kind), re.MULTILINE)
+    examples = "".join([*in_docstrings, *(source for page in PAGES for source, _ in snippets(page))])
+    methods = {key: each for key, each in inspect.getmembers(kind, inspect.isfunction) if not key.startswith("_")}
+    assert {each for key, each in methods.items() if f".{key}(" in examples} == set(methods.values())

@@ -1,0 +1,32 @@
+"""Builds the site: ``python -m sphinx -W docs build/site``. The pages are plain Markdown, readable without it too."""
+
+import shutil
+
+from walrusmq import __version__
+
+project = html_title = "WalrusMQ"
+release = __version__
+extensions = ["myst_parser", "sphinx.ext.autodoc"]
+exclude_patterns = ["examples/**"]
+default_role = "py:obj"
+highlight_language = "none"
+maximum_signature_line_length = 100
+myst_heading_anchors = 4
+autodoc_default_options = {"members": True, "member-order": "bysource"}
+html_theme = "furo"
+html_show_copyright = False
+
+
+def skip_plain_fields(app, what, name, member, skip, options):
+    """The signature of a named tuple already lists its fields."""
+    return True if (member.__doc__ or "").startswith("Alias for field") else None
+
+
+def copy_pictures(app):
+    """Sphinx doesn't see the pictures that pages name in raw HTML."""
+    shutil.copytree(app.srcdir / "pictures", app.outdir / "pictures", dirs_exist_ok=True)
+
+
+def setup(app):
+    app.connect("builder-inited", copy_pictures)
+    app.connect("autodoc-skip-member", skip_plain_fields)
