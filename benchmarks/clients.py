@@ -215,6 +215,7 @@ def main(arguments: list[str]) -> None:
         for _ in range(options.runs):
             for name, (work, load) in rows.items():
                 runs[name].append(asyncio.run(work(broker.bootstrap, load)))
+                print(f"{name}: {runs[name][-1].wall_s:.2f} s, {runs[name][-1].cpu_s:.2f} s of CPU", file=sys.stderr)
     print(f"{machine()}, {time.strftime('%Y-%m-%d')}, median of {options.runs}\n")
     print("| work | records/s | CPU µs a record |\n|---|---|---|")
     for name, stretches in runs.items():

@@ -38,7 +38,15 @@ except ModuleNotFoundError as error:
 
 __all__ = ["WalrusBroker"]
 
-CONNECTION = ("bootstrap_servers", "client_id", "request_timeout_ms", "ssl_context")
+CONNECTION = (
+    "bootstrap_servers",
+    "client_id",
+    "request_timeout_ms",
+    "ssl_context",
+    "sasl_mechanism",
+    "sasl_plain_username",
+    "sasl_plain_password",
+)
 PRODUCER = ("compression_type", "linger_ms", "key_serializer", "value_serializer")
 CONSUMER = (
     "group_instance_id",
@@ -60,7 +68,6 @@ class WalrusBroker(KafkaBroker):
         options = self._connection_kwargs
         _refuse("transactions", options["transactional_id"])
         _refuse("a custom partitioner", type(options["partitioner"]) is not aiokafka.partitioner.DefaultPartitioner)
-        _refuse("SASL", options.get("sasl_mechanism"))
         connection = _pick(options, CONNECTION)
         if options.get("security_protocol", "").endswith("SSL"):
             connection.setdefault("ssl_context", ssl.create_default_context())

@@ -212,3 +212,14 @@ async def test_each_delivery_of_a_mixed_stream_names_its_own_record(bootstrap: s
     assert {record.value: record[:4] for record in await stored(bootstrap, topic)} == {
         value: delivery.result() for value, delivery in deliveries.items()
     }
+
+
+async def test_partitions_that_wait_for_a_busy_connection_keep_their_order(
+    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sender, "MAX_IN_FLIGHT", 1)
+    monkeypatch.setattr(sender, "MAX_TURN_BATCHES", 2)
+    async with Admin(bootstrap) as admin, Producer(bootstrap, batch_bytes=200, max_buffer_bytes=3000) as producer:
+        await admin.create_topic(topic, partitions=10)
+        deliveries = [await producer.enqueue(topic, b"x", partition=number % 10) for number in range(500)]
+    assert [each.result().offset for each in deliveries] == [number // 10 for number in range(500)]

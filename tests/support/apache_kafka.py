@@ -30,6 +30,7 @@ offsets.topic.replication.factor=1
 offsets.topic.num.partitions=3
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
+log.retention.ms=-1
 group.initial.rebalance.delay.ms=0
 """
 CLUSTER_ID = "d2FscnVzbXEtdGVzdHMtMQ"
@@ -37,14 +38,16 @@ KAFKA_START_S = 100
 
 
 @contextmanager
-def running_kafka(folder: Path) -> Iterator[str]:
+def running_kafka(folder: Path, more_properties: str = "") -> Iterator[str]:
     """Its address. KAFKA_BOOTSTRAP names one that runs already. Skips the test if there is no Kafka here."""
-    if running := os.environ.get("KAFKA_BOOTSTRAP"):
+    if not more_properties and (running := os.environ.get("KAFKA_BOOTSTRAP")):
         yield running
         return
     java = ["java", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", _class_path(folder)]
     address, properties = free_address(), folder / "server.properties"
-    properties.write_text(PROPERTIES.format(address=address, controller=free_address(), folder=folder))
+    properties.write_text(
+        (PROPERTIES + more_properties).format(address=address, controller=free_address(), folder=folder)
+    )
     subprocess.run([*java, "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", properties], check=True)
     with (folder / "output").open("wb") as log:
         process = subprocess.Popen([*java, "kafka.Kafka", properties], stdout=log, stderr=log)

@@ -11,6 +11,7 @@ from typing import Any, TypeVar, cast
 
 from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive
+from walrusmq.client.login import Login
 from walrusmq.client.metadata import Metadata, Node, Topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -116,6 +117,9 @@ class Cluster:
         client_id: str,
         request_timeout_ms: int,
         ssl_context: ssl.SSLContext | None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
     ) -> None:
         check_positive(request_timeout_ms=request_timeout_ms)
         self.metadata = Metadata()
@@ -123,6 +127,7 @@ class Cluster:
         self._bootstrap = parse_addresses(bootstrap_servers)
         self._client_id = client_id
         self._ssl_context = ssl_context
+        self._login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password)
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
@@ -147,9 +152,9 @@ class Cluster:
         try:
             await self.refresh(())
         except ConnectError as error:
-            if error.reason != ConnectError.LOST:
+            if error.reason != ConnectError.LOST or self._login is not None:
                 raise
-            message = "the broker closed the connection at the first request: it expects a login (SASL)"
+            message = "the broker seems to expect a login (SASL): pass sasl_plain_username and sasl_plain_password"
             raise ConnectError(ConnectError.LOGIN, error.address, message) from None
 
     async def _reach_a_node(self) -> None:
@@ -223,7 +228,12 @@ class Cluster:
 
     async def _connect(self, host: str, port: int) -> Connection:
         return await Connection.open(
-            host, port, client_id=self._client_id, timeout_s=CONNECT_TIMEOUT_S, ssl_context=self._ssl_context
+            host,
+            port,
+            client_id=self._client_id,
+            timeout_s=CONNECT_TIMEOUT_S,
+            ssl_context=self._ssl_context,
+            login=self._login,
         )
 
     async def any_connection(self) -> Connection:

@@ -11,6 +11,7 @@ from socket import gaierror
 from typing import Any, NamedTuple, cast
 
 from walrusmq.client.errors import ConnectError
+from walrusmq.client.login import Login, LoginFailed
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.foreign import foreign_protocol
@@ -18,6 +19,8 @@ from walrusmq.protocol.frames import request_header_version, response_header_ver
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
+from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
+from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.schema import schema_of
 
 MAX_ANSWER_BYTES = 256 << 20
@@ -28,6 +31,7 @@ SILENCE_S = 3.0
 """After this time without a byte from a broker that owes an answer, there is a warning in the log."""
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have come."""
+SASL_HANDSHAKE = 17
 API_VERSIONS = 18
 FIRST_VERSION_WITH_A_NAME = 3
 """Of ApiVersions: since Kafka 2.4 a client says who it is. Older brokers answer error 35."""
@@ -126,9 +130,16 @@ class Connection(asyncio.BufferedProtocol):
 
     @classmethod
     async def open(
-        cls, host: str, port: int, *, client_id: str, timeout_s: float, ssl_context: ssl.SSLContext | None = None
+        cls,
+        host: str,
+        port: int,
+        *,
+        client_id: str,
+        timeout_s: float,
+        ssl_context: ssl.SSLContext | None = None,
+        login: Login | None = None,
     ) -> Connection:
-        """Connect, and learn the broker's versions. Raises ConnectError."""
+        """Connect, learn the broker's versions, and log in. Raises ConnectError."""
         address = f"{host}:{port}"
         connection = cls(address, client_id)
         loop = asyncio.get_running_loop()
@@ -136,6 +147,11 @@ class Connection(asyncio.BufferedProtocol):
             async with asyncio.timeout(timeout_s):
                 await loop.create_connection(lambda: connection, host, port, ssl=ssl_context)
                 await connection._learn_versions(timeout_s)
+                if login is not None:
+                    await connection._log_in(login, timeout_s)
+        except LoginFailed as error:
+            connection.close()
+            raise ConnectError(ConnectError.LOGIN, address, str(error)) from None
         except TimeoutError:
             connection.close()
             message = (
@@ -143,7 +159,7 @@ class Connection(asyncio.BufferedProtocol):
             )
             raise ConnectError(ConnectError.TIMEOUT, address, message) from None
         except OSError as error:
-            raise _explained(error, address) from None
+            raise _explained(error, address, ssl_context) from None
         except BaseException:
             connection.close()
             raise
@@ -161,6 +177,25 @@ class Connection(asyncio.BufferedProtocol):
             message = "closed the connection at once: it may expect TLS (ssl_context=...), or be no Kafka broker"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
         self._versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
+
+    async def _log_in(self, login: Login, timeout_s: float) -> None:
+        async def exchange(message: bytes) -> bytes:
+            response = await self.send(SaslAuthenticateRequest(auth_bytes=message), timeout_s)
+            if response.error_code:
+                why = response.error_message or "the broker refused the login"
+                raise LoginFailed(f"{why}; check sasl_plain_username and sasl_plain_password")
+            return bytes(response.auth_bytes)
+
+        offered: list[str] = []
+        if SASL_HANDSHAKE in self._versions:
+            offered = (await self.send(SaslHandshakeRequest(mechanism=login.mechanism), timeout_s)).mechanisms
+        if not offered:
+            raise LoginFailed("this port takes no login: check the port, or leave the sasl_ arguments out")
+        if login.mechanism not in offered:
+            raise LoginFailed(
+                f"the broker doesn't offer {login.mechanism}: set sasl_mechanism to {' or '.join(offered)}"
+            )
+        await login.run(exchange)
 
     def version(self, api_key: int) -> int:
         """The latest version of an API that both sides know. Raises ConnectError if there is none."""
@@ -312,14 +347,17 @@ class Connection(asyncio.BufferedProtocol):
         return ConnectError(ConnectError.NOT_KAFKA, self.address, f"what answers is {what}; check the port")
 
 
-def _explained(error: OSError, address: str) -> ConnectError:
+def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None) -> ConnectError:
     """What a failed connect most likely means."""
     if isinstance(error, gaierror):
         return ConnectError(ConnectError.NAME, address, "the host name can't be resolved; check its spelling and DNS")
     if isinstance(error, ssl.SSLCertVerificationError):
         message = f"the broker's certificate isn't trusted: {error.verify_message}; load its CA into ssl_context"
         return ConnectError(ConnectError.TLS, address, message)
-    if isinstance(error, ssl.SSLError):
+    if isinstance(error, ssl.SSLError) and "ALERT" in str(error):
+        message = f"the port refused the TLS handshake ({error.reason}): check the settings, or leave ssl_context out"
+        return ConnectError(ConnectError.TLS, address, message)
+    if ssl_context is not None and isinstance(error, (ssl.SSLError, ConnectionResetError)):
         return ConnectError(ConnectError.TLS, address, "the port doesn't speak TLS: leave ssl_context out")
     if isinstance(error, ConnectionRefusedError) or "Multiple exceptions" in str(error):
         return ConnectError(ConnectError.REFUSED, address, "nothing listens there: start the broker, or check the port")

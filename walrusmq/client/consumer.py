@@ -77,6 +77,9 @@ class Consumer(Generic[K, V]):
         request_timeout_ms: int = 10_000,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
         tracer: Tracer | None = None,
     ) -> None:
         check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
@@ -96,6 +99,9 @@ class Consumer(Generic[K, V]):
             "request_timeout_ms": request_timeout_ms,
             "client_id": client_id,
             "ssl_context": ssl_context,
+            "sasl_mechanism": sasl_mechanism,
+            "sasl_plain_username": sasl_plain_username,
+            "sasl_plain_password": sasl_plain_password,
         }
         self._cluster = Cluster(**self._connecting)
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000

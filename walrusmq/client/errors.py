@@ -27,7 +27,7 @@ class ConnectError(ClientError):
     TLS = "tls"
     """One side expects TLS, and the other doesn't speak it; or the certificate isn't trusted."""
     LOGIN = "login"
-    """The broker expects a login (SASL), which these clients can't do yet."""
+    """The broker expects a login (SASL), or refuses this one."""
     NOT_KAFKA = "not kafka"
     """Something else than a Kafka broker answers."""
     VERSION = "version"
@@ -40,7 +40,7 @@ class ConnectError(ClientError):
     def __init__(self, reason: str, address: str, message: str) -> None:
         super().__init__(f"{address}: {message}" if address else message)
         self.reason = reason
-        self.is_retriable = reason != self.VERSION
+        self.is_retriable = reason not in (self.VERSION, self.LOGIN)
         self.address = address
         self.message = message
 

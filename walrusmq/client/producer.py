@@ -62,6 +62,9 @@ class Producer(Generic[SentK, SentV]):
         request_timeout_ms: int = 10_000,
         client_id: str = "walrusmq",
         ssl_context: ssl.SSLContext | None = None,
+        sasl_mechanism: str = "PLAIN",
+        sasl_plain_username: str | None = None,
+        sasl_plain_password: str | None = None,
         tracer: Tracer | None = None,
     ) -> None:
         check_positive(max_buffer_bytes=max_buffer_bytes, delivery_timeout_ms=delivery_timeout_ms)
@@ -81,7 +84,13 @@ class Producer(Generic[SentK, SentV]):
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
         self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, self._wake)
         self._cluster = Cluster(
-            bootstrap_servers, client_id=client_id, request_timeout_ms=request_timeout_ms, ssl_context=ssl_context
+            bootstrap_servers,
+            client_id=client_id,
+            request_timeout_ms=request_timeout_ms,
+            ssl_context=ssl_context,
+            sasl_mechanism=sasl_mechanism,
+            sasl_plain_username=sasl_plain_username,
+            sasl_plain_password=sasl_plain_password,
         )
         self._sender: Sender | None = None
 

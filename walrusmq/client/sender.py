@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from itertools import islice
 
 from walrusmq.client.accumulator import Accumulator
@@ -26,6 +27,10 @@ from walrusmq.protocol.records.compression import Codec
 MAX_TURN_BYTES = 512 << 10
 MAX_TURN_BATCHES = 100
 """What is encoded in one turn of the event loop."""
+MAX_IN_FLIGHT = 5
+"""Requests on one connection. Other partitions wait, so that their batches grow instead of flooding the broker."""
+MAX_PARKED_S = 0.5
+"""After this time, waiting partitions are looked at again: their records may have expired."""
 ANSWER_SLACK_S = 2.0
 """How much later than the broker's own timeout an answer may come."""
 LAST_ATTEMPT_S = 1.0
@@ -78,6 +83,9 @@ class Sender:
         self._next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while it is planned to send what is ready."""
         self._is_lingering = False
+        self._in_flight: Counter[Connection] = Counter()
+        self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
+        """Queues that wait for a busy connection. They are kept apart, so that a turn needn't visit them."""
         self._expiry: asyncio.TimerHandle | None = None
         self._errands = Errands("producer", self.send_now, self._end)
         self._safe_turn = guarded(self._turn, "producer", self._end)
@@ -132,16 +140,21 @@ class Sender:
         left_bytes = MAX_TURN_BYTES
         now = self._loop.time()
         sendable: list[tuple[PartitionQueue, Connection]] = []
+        blocked: list[tuple[PartitionQueue, Connection]] = []
         for queue in self._accumulator.ready:
             if left_bytes <= 0 or len(sendable) == MAX_TURN_BATCHES:
                 self.send_soon()
                 break
             found = self._connection(queue)
-            if isinstance(found, Connection):
+            if not isinstance(found, Connection):
+                lacking.append((queue, found))
+            elif self._in_flight[found] >= MAX_IN_FLIGHT and queue.batches[0].deadline > now:
+                blocked.append((queue, found))
+            else:
                 sendable.append((queue, found))
                 left_bytes -= queue.batches[0].size_bytes
-            else:
-                lacking.append((queue, found))
+        for queue, connection in blocked:
+            self._park(queue, connection)
         for queue, connection in sendable:
             batch = self._accumulator.take(queue)
             if batch.deadline <= now:
@@ -153,6 +166,23 @@ class Sender:
         self._run(PARTITIONS)
         if lacking or self._accumulator.unplaced:
             self._wait_for(lacking)
+
+    def _park(self, queue: PartitionQueue, connection: Connection) -> None:
+        del self._accumulator.ready[queue]
+        if connection not in self._parked:
+            self._parked[connection] = {}
+            self._loop.call_later(MAX_PARKED_S, lambda: self._unpark(self._parked.pop(connection), None))
+        self._parked[connection][queue] = None
+
+    def _unpark(self, parked: dict[PartitionQueue, None], count: int | None) -> None:
+        """Put the queues that have waited longest at the front of the line."""
+        ready = self._accumulator.ready
+        for queue in reversed(list(islice(parked, count))):
+            del parked[queue]
+            if queue.batches and queue.in_flight is None:
+                ready[queue] = None
+                ready.move_to_end(queue, last=False)
+                self.send_now()
 
     def _connection(self, queue: PartitionQueue) -> Connection | int:
         """The connection to a queue's leader, or what is lacking."""
@@ -274,12 +304,17 @@ class Sender:
             for batch in batches:
                 self._retry(batch, error)
             return
-        settle = guarded(lambda: self._answered(batches, answer), "producer", self._end)
+        self._in_flight[connection] += 1
+        settle = guarded(lambda: self._answered(connection, batches, answer), "producer", self._end)
         answer.add_done_callback(lambda _: settle())
 
-    def _answered(self, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]) -> None:
+    def _answered(
+        self, connection: Connection, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]
+    ) -> None:
         if self.failure is not None:
             return
+        self._in_flight -= Counter([connection])
+        self._unpark(self._parked.get(connection, {}), MAX_TURN_BATCHES)
         error = answer.exception()
         if isinstance(error, ClientError):
             for batch in batches:

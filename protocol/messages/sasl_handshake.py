@@ -1,0 +1,21 @@
+"""SaslHandshake: a client chooses how to log in. Only the clients use it: the broker has no logins."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.primitives import Array, Int16, String
+from walrusmq.protocol.schema import field, message
+
+
+@message(api_key=17, kind="request", versions="0-1", flexible="none")
+class SaslHandshakeRequest:
+    """The mechanism that the client wants."""
+
+    mechanism: str = field(String, "0+")
+
+
+@message(api_key=17, kind="response", versions="0-1", flexible="none")
+class SaslHandshakeResponse:
+    """The mechanisms that the broker offers."""
+
+    error_code: int = field(Int16, "0+")
+    mechanisms: list[str] = field(Array(String), "0+")

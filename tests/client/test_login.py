@@ -1,0 +1,107 @@
+"""Logins and TLS. WalrusMQ has neither, so the tests with a broker use Apache Kafka."""
+
+from __future__ import annotations
+
+import secrets
+import ssl
+import subprocess
+from collections.abc import Iterator
+from types import SimpleNamespace
+
+import confluent_kafka.admin as confluent
+import pytest
+from faststream.security import SASLScram512
+from support.apache_kafka import running_kafka
+from support.broker_process import free_address
+
+from walrusmq.client import Admin, ConnectError, Consumer, Producer
+from walrusmq.client.login import Login, LoginFailed
+from walrusmq.faststream import WalrusBroker
+
+ADA = {"sasl_plain_username": "ada", "sasl_plain_password": "oysters"}
+SECURED = """
+listeners=PLAINTEXT://{{address}},CONTROLLER://{{controller}},SASL_SSL://{tls},SASL_PLAINTEXT://{clear}
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL,SASL_PLAINTEXT:SASL_PLAINTEXT
+ssl.keystore.type=PEM
+ssl.keystore.location={pem}
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
+listener.name.sasl_plaintext.sasl.enabled.mechanisms=PLAIN
+listener.name.sasl_plaintext.plain.sasl.jaas.config={modules}.plain.PlainLoginModule required user_ada="oysters";
+listener.name.sasl_ssl.plain.sasl.jaas.config={modules}.plain.PlainLoginModule required user_ada="oysters";
+listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config={modules}.scram.ScramLoginModule required;
+listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={modules}.scram.ScramLoginModule required;
+"""
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SimpleNamespace]:
+    folder = tmp_path_factory.mktemp("secured")
+    tls, clear, pem = free_address(), free_address(), folder / "broker.pem"
+    command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -keyout -"
+    pem.write_bytes(subprocess.check_output(command.split()))
+    properties = SECURED.format(tls=tls, clear=clear, pem=pem, modules="org.apache.kafka.common.security")
+    with running_kafka(folder, properties) as address:
+        admin = confluent.AdminClient({"bootstrap.servers": address})
+        for mechanism in (confluent.ScramMechanism.SCRAM_SHA_256, confluent.ScramMechanism.SCRAM_SHA_512):
+            user = confluent.UserScramCredentialUpsertion(
+                "ada", confluent.ScramCredentialInfo(mechanism, 4096), b"oysters"
+            )
+            admin.alter_user_scram_credentials([user])["ada"].result(60)
+        yield SimpleNamespace(open=address, tls=tls, clear=clear, trust=ssl.create_default_context(cafile=pem))
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
+async def test_only_the_right_password_gets_in(secured: SimpleNamespace, mechanism: str, topic: str) -> None:
+    how, value = {**ADA, "sasl_mechanism": mechanism, "ssl_context": secured.trust}, secrets.token_bytes(900_000)
+    async with Producer(secured.tls, **how) as producer, Consumer(secured.tls, topic, group=topic, **how) as consumer:
+        await producer.send(topic, value)
+        assert (await consumer.getone()).value == value
+    with pytest.raises(ConnectError, match="check sasl_plain_username and sasl_plain_password"):
+        await Admin(secured.tls, **how | {"sasl_plain_password": "wrong"}).start()
+
+
+@pytest.mark.soak
+async def test_each_mistake_has_its_own_error(secured: SimpleNamespace) -> None:
+    for address, how, reason, advice in [
+        (secured.clear, {}, "login", "pass sasl_plain_username"),
+        (secured.clear, {**ADA, "sasl_mechanism": "SCRAM-SHA-256"}, "login", "set sasl_mechanism to PLAIN"),
+        (secured.open, ADA, "login", "takes no login"),
+        (secured.tls, ADA, "tls", "ssl_context="),
+        (secured.tls, {"ssl_context": ssl.create_default_context()}, "tls", "load its CA"),
+        (secured.open, {"ssl_context": secured.trust}, "tls", "leave ssl_context out"),
+    ]:
+        with pytest.raises(ConnectError, match=advice) as raised:
+            await Admin(address, **how).start()
+        assert raised.value.reason == reason
+
+
+@pytest.mark.soak
+async def test_faststream_logs_in(secured: SimpleNamespace, topic: str) -> None:
+    async with WalrusBroker(secured.tls, security=SASLScram512("ada", "oysters", ssl_context=secured.trust)) as broker:
+        assert (await broker.publish("hello", topic)).offset == 0
+
+
+async def test_a_broker_without_logins_or_tls_says_so(bootstrap: str) -> None:
+    with pytest.raises(ConnectError, match="takes no login"):
+        await Admin(bootstrap, **ADA).start()
+    with pytest.raises(ConnectError, match="leave ssl_context out"):
+        await Admin(bootstrap, ssl_context=ssl.create_default_context()).start()
+
+
+@pytest.mark.parametrize(
+    ("challenge", "complaint"),
+    [
+        (b"nonsense", "malformed"),
+        (b"r=replayed,s=c2FsdA==,i=4096", "unsafe"),
+        (b"r=NONCE1,s=c2FsdA==,i=1", "unsafe"),
+        (b"r=NONCE1,s=c2FsdA==,i=4096", "impostor"),
+    ],
+)
+async def test_scram_does_not_trust_a_broker_that_only_pretends(challenge: bytes, complaint: str) -> None:
+    async def pretend(message: bytes) -> bytes:
+        return b"v=AAAA" if b",p=" in message else challenge.replace(b"NONCE", message.partition(b",r=")[2])
+
+    with pytest.raises(LoginFailed, match=complaint):
+        await Login("SCRAM-SHA-256", "ada", "oysters").run(pretend)
