@@ -116,11 +116,6 @@ class SimulatedPartition:
         return first_offset + len(self.file.batches)
 
     @property
-    def high_position(self) -> int:
-        """Only metrics ask for it."""
-        return 0
-
-    @property
     def high_watermark(self) -> int:
         """Behind the last record that is synced."""
         first_offset: int = self.log.facts.first_offset
