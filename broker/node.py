@@ -611,7 +611,6 @@ class Node:
             return
         if self._census is None:
             self._census = Census(self.services, lambda: self._coordinator)
-            self.store.counters.observe_sync = self.metrics.count_sync
             self._tracer.start_sampling()
             self._opened.callback(self._tracer.stop_sampling)
         await self.turns.run(self._census.take())

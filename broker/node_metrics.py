@@ -53,6 +53,7 @@ from walrusmq.metrics.catalogue import (
 from walrusmq.metrics.counters import by_one_label
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.segments.commit import RecentSyncs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -151,6 +152,7 @@ class Census:
         self._entries: dict[str, int] = {}
         self._bytes: dict[str, int] = {}
         self._members = 0
+        self._syncs = node.store.counters.recent_syncs = RecentSyncs(node.metrics.count_syncs)
         provide, topics = node.metrics.provide, node.led.traffic.by_topic
         provide(SEGMENTS, lambda: by_one_label(self._in_cluster))
         provide(HELD_SEGMENTS, lambda: by_one_label(self._segments))
@@ -162,6 +164,7 @@ class Census:
 
     def take(self) -> Steps[None]:
         """Bring the numbers up to date."""
+        self._syncs.flush()
         yield from self._count_segments()
         coordinator = self._coordinator()
         if coordinator is not None and not coordinator.is_loading:

@@ -7,9 +7,10 @@ values, a callable runs at each scrape. prometheus_client is imported at the fir
 from __future__ import annotations
 
 import sys
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import pairwise
 
 from walrusmq.metrics.catalogue import (
     BUILD_INFO,
@@ -55,6 +56,14 @@ class Distribution:
         """Count a value."""
         self.counts[bisect_left(self._bounds, value)] += 1
         self.total += value
+
+    def add_all(self, values: Iterable[float]) -> None:
+        """Count many values, several times faster than one by one."""
+        ordered = sorted(values)
+        edges = [0, *(bisect_right(ordered, bound) for bound in self._bounds), len(ordered)]
+        for bucket, (start, end) in enumerate(pairwise(edges)):
+            self.counts[bucket] += end - start
+        self.total += sum(ordered)
 
 
 LabelValues = tuple[str, ...]
@@ -153,10 +162,10 @@ class Metrics:
         for phase, seconds in phases.items():
             self._phases[api, phase].add(seconds)
 
-    def count_sync(self, seconds: float, entries: int) -> None:
-        """Count a sync that made so many entries durable."""
-        self._sync_durations.add(seconds)
-        self._sync_entries.add(entries)
+    def count_syncs(self, seconds: Iterable[float], entries: Iterable[int]) -> None:
+        """Count how long syncs took, and how many entries each made durable."""
+        self._sync_durations.add_all(seconds)
+        self._sync_entries.add_all(entries)
 
     def count_error(self, api_key: int, error_code: int) -> None:
         """Count an error code in a response."""

@@ -26,6 +26,8 @@ logger = logging.getLogger("walrusmq.segments")
 
 MAX_REPORT_S = 0.004
 """How long one loop iteration reports sync results. A sync of thousands of logs is reported over several."""
+MAX_RECENT_SYNCS = 256
+"""Syncs that are counted together. Counting each one alone would add 3% to a lone Produce request."""
 MAX_PINNED = 256
 """The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
 
@@ -145,10 +147,13 @@ class CommitThread:
 
     def _report(self, finished: list[LogSync]) -> None:
         """On the loop, report the results of one round."""
-        observe = self._counters.observe_sync
+        recent = self._counters.recent_syncs
         for sync in finished:
-            if observe is not None and sync.seconds:
-                observe(sync.seconds, max(0, sync.end_offset - sync.log.synced_offset))
+            if recent is not None and sync.seconds:
+                recent.seconds.append(sync.seconds)
+                recent.entries.append(sync.end_offset - sync.log.synced_offset)
+                if len(recent.seconds) >= MAX_RECENT_SYNCS:
+                    recent.flush()
             if sync.handle is not None:
                 sync.handle.unpin()
                 self._pinned -= 1
@@ -302,13 +307,29 @@ class Acknowledgements:
             callback(error)
 
 
+class RecentSyncs:
+    """The duration and the entries of each sync that isn't counted yet. Used on the event loop."""
+
+    __slots__ = ("_count", "entries", "seconds")
+
+    def __init__(self, count: Callable[[list[float], list[int]], None]) -> None:
+        self._count = count
+        self.seconds: list[float] = []
+        self.entries: list[int] = []
+
+    def flush(self) -> None:
+        """Count them now."""
+        self._count(self.seconds, self.entries)
+        self.seconds, self.entries = [], []
+
+
 class StoreCounters:
     """Counts since the start."""
 
     __slots__ = (
         "failed_syncs",
         "failed_writes",
-        "observe_sync",
+        "recent_syncs",
         "slow_writes",
         "sync_began_at",
         "sync_seconds",
@@ -322,8 +343,8 @@ class StoreCounters:
         """Time spent in them, including folder syncs."""
         self.sync_began_at = 0.0
         """When the running sync began; 0 if there is none."""
-        self.observe_sync: Callable[[float, int], None] | None = None
-        """Called on the event loop with the seconds and the entries of each sync."""
+        self.recent_syncs: RecentSyncs | None = None
+        """Set by whoever wants to know about each sync."""
         self.failed_syncs = 0
         self.failed_writes = 0
         self.slow_writes = 0

@@ -13,6 +13,7 @@ from walrusmq.metrics.catalogue import (
     BYTES_RECEIVED,
     CATALOGUE,
     CONNECTIONS_REFUSED,
+    FSYNC_ENTRIES,
     REQUEST_ERRORS,
     REQUESTS,
     ROLLOVERS,
@@ -97,3 +98,8 @@ def test_metrics_are_read_in_the_order_of_the_catalogue(metrics: Metrics) -> Non
 def test_counting_needs_no_prometheus_client() -> None:
     program = "import walrusmq.metrics, sys; sys.exit('prometheus_client' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
+
+
+def test_a_bucket_includes_its_upper_bound(metrics: Metrics) -> None:
+    metrics.count_syncs([], [5, 1, 4, 2, 100_000])
+    assert values(metrics, FSYNC_ENTRIES)[()].counts == [1, 2, 1, 0, 0, 0, 0, 0, 1]
