@@ -62,6 +62,12 @@ def test_a_gateway_serves_clients(terminal: Terminal) -> None:
     assert terminal.run(f"walrusmq produce logs hello --bootstrap {address}") == "sent 1 record to logs\n"
 
 
+def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
+    (file,) = snippets("docs/systemd.md", "ini")
+    terminal.environment |= dict(line.split("=") for line in file.splitlines() if not line.startswith("#"))
+    assert json.loads(terminal.run("walrusmq config --json"))["join"]["value"] == "node-1.example.com:9093"
+
+
 def test_a_backup_is_restored(terminal: Terminal) -> None:
     back_up, restore = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
     terminal.serve("walrusmq serve")
