@@ -54,7 +54,8 @@ async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, to
         async with Producer(bootstrap) as producer:  # wakes who still waits for a record
             for partition in range(6):
                 await producer.send(topic, b"0", partition=partition)
-    assert set(handled.values()) <= {1, 7}
+    del handled[b"0"]
+    assert set(handled.values()) == {1}
     async with Admin(bootstrap) as admin:
         assert sum((await admin.group_offsets(topic)).values()) in range(600, 607)
 
@@ -166,15 +167,22 @@ async def test_a_member_that_was_thrown_out_hears_what_it_lost_and_joins_again(b
 async def test_a_member_that_was_thrown_out_commits_nothing_any_more(bootstrap: str, topic: str, assignor: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
     lost: list[frozenset[TopicPartition]] = []
+    is_reset = asyncio.Event()
+
+    async def stay_out(partitions: frozenset[TopicPartition]) -> None:
+        lost.append(partitions)
+        await is_reset.wait()
+
     how = {"heartbeat_interval_ms": 200, "auto_commit_interval_ms": 0, "assignors": [assignor]}
     async with (
         Admin(bootstrap) as admin,
-        Consumer(bootstrap, topic, group=topic, on_lost=lost.append, **how) as consumer,
+        Consumer(bootstrap, topic, group=topic, on_lost=stay_out, **how) as consumer,
     ):
         (member,) = (await admin.describe_group(topic)).members
         request = LeaveGroupRequest(group_id=topic, members=[MemberIdentity(member_id=member.member_id)])
         await admin.ask(request, coordinator=topic)
         await admin.reset_group(topic, {TopicPartition(topic, 0): 7})
+        is_reset.set()
         async for record in consumer:
             if lost:
                 assert record.offset == 7

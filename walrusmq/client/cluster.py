@@ -45,7 +45,7 @@ def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
     >>> parse_addresses("localhost,[::1]:19092,9192")
     [('localhost', 9092), ('::1', 19092), ('127.0.0.1', 9192)]
     """
-    texts = servers.split(",") if isinstance(servers, str) else list(servers)
+    texts = [text for each in ([servers] if isinstance(servers, str) else servers) for text in each.split(",")]
     addresses = []
     for text in map(str.strip, texts):
         host, colon, port = text.rpartition(":")

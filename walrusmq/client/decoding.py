@@ -125,6 +125,9 @@ def _decode_each(
         if length < 128:
             end = at + 1 + (length >> 1)
             at += 2
+        elif (second := body[at + 1]) < 128:
+            end = at + 2 + ((length & 127 | second << 7) >> 1)
+            at += 3
         else:
             length, at = read_varint(body, at)
             end = at + length
@@ -145,8 +148,13 @@ def _decode_each(
         else:
             number, at = read_varint(body, at)
         key = value = None
-        if body[at] == 1:
+        length = body[at]
+        if length == 1:
             at += 1
+        elif length < 128:
+            key_at = at + 1
+            at = key_at + (length >> 1)
+            key = body[key_at:at]
         else:
             length, at = read_varint(body, at)
             key = body[at : at + length]
