@@ -23,7 +23,7 @@ USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9094
 # A plain socket: urllib is slow to import, and would send the request to HTTP_PROXY.
-HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["python", "-I", "-S", "-c", "import os, socket, sys; \
+HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["python", "-I", "-S", "-c", "import os, socket, sys; \
 node = socket.create_connection(('127.0.0.1', os.environ['WALRUS_HTTP_LISTEN'].split(':')[-1]), 4); \
 node.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); head, body = node.makefile().read().split('\\n\\n', 1); \
 print(body, end=''); sys.exit(head.split()[1] != '200')"]

@@ -73,7 +73,7 @@ class ContainerCluster(ExitStack):
         try:
             self.enter_context(self.network)
             with ThreadPoolExecutor() as threads:
-                list(threads.map(WalrusMQContainer.start, [self.new_node() for _ in range(3)]))
+                list(threads.map(lambda node: node.start(PATIENCE_S), [self.new_node() for _ in range(3)]))
             self.wait_for_all()
         except BaseException:
             self.close()

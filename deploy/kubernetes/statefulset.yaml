@@ -94,12 +94,16 @@ spec:
             preStop:
               exec:
                 # Node ids are never reused, so they can't be the pods' numbers. The cluster assigns them.
+                # A drain fails if another node is slow to answer, so retry it.
                 command:
+                  - timeout
+                  - "50"
                   - sh
                   - -c
                   - |
                     id=`python -c 'import json; print(json.load(open("/data/node.json"))["node_id"])'`
-                    exec timeout 45 walrusmq node drain "$id"
+                    for attempt in 1 2 3 4 5; do walrusmq node drain "$id" && exit; sleep 1; done
+                    exit 1
           resources:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 1Gi}

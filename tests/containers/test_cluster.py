@@ -16,6 +16,7 @@ from itertools import product
 import docker
 import pytest
 from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from docker.models.containers import Container
 from support.containers import PROMETHEUS_PORT, get, run, wait_for_series
 from support.steady_producer import PERSISTENT
@@ -56,7 +57,8 @@ def segment_holders(cluster: ContainerCluster, topic: str) -> set[int]:
 def test_a_group_with_members_on_the_host_and_in_a_container_reads_all_over_rollovers(
     cluster: ContainerCluster, prometheus: Container, image: str, engine: docker.DockerClient
 ) -> None:
-    run(cluster.nodes[0].get_wrapped_container(), "walrusmq", "topics", "create", "shared", "--partitions", "3")
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic("shared", PARTITIONS)])["shared"].result()
     command = ["consume", "shared", "--follow", "--group", "readers", "--bootstrap", "node-2:9092"]
     beside = engine.containers.run(image, command, network=cluster.network.name, detach=True)
     consumer = Consumer(

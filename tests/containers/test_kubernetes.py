@@ -142,6 +142,7 @@ def kubelet(manifests: Manifests, image: str, engine: docker.DockerClient) -> It
         until(lambda: b"can't join the cluster yet" in kubelet.pods[2].logs())
         kubelet.start(0)
         kubelet.wait_until_ready()
+        until(lambda: b"(voters: 3)" in kubelet.pods[0].logs())
         yield kubelet
 
 
