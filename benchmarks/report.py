@@ -36,6 +36,7 @@ UNITS = {
     "ack_pause_ms": "ms without an acknowledgement",
     "read_pause_ms": "ms without a read",
     "commit_ms": "ms for a commit",
+    "percent_of_local": "% of local reads",
     "percent_of_steady": "% of that without rollovers",
     "idle_mb": "MB idle",
     "idle_cpu_percent": "% CPU idle",

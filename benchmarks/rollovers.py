@@ -21,7 +21,7 @@ from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.target import PATIENCE_S, Target
-from benchmarks.throughput import Figure, produce
+from benchmarks.throughput import Figure, consume, produce
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.cli.state import partitions_of
 from walrusmq.client import Admin
@@ -141,6 +141,30 @@ def rolling_throughput(scale: float) -> Figure:
         "records_per_s": TURNS * volume_bytes / RECORD_BYTES / rolling_s,
         "percent_of_steady": steady_s / rolling_s * 100,
     }
+
+
+def forwarded_reads(scale: float) -> Figure:
+    """Reading a sealed segment through another node, compared with reading it from the node that holds it."""
+    with local_cluster() as nodes:
+        _create(nodes[0], NO_ROLLOVERS)
+        target = Target(_bootstrap(nodes), None)
+        asyncio.run(_move(target, 1))
+        produce(target, TOPIC, RECORD_BYTES, VOLUME_BYTES * scale, BATCHES)
+        count = int(VOLUME_BYTES * scale / RECORD_BYTES)
+
+        def mb_per_s(leader: int) -> float:
+            asyncio.run(_move(target, leader))
+            # by default, librdkafka pauses for a second whenever its queue is full
+            return consume(target, TOPIC, count, {"fetch.queue.backoff.ms": 5})["mb_per_s"] or 0.0
+
+        forwarded, local = map(statistics.median, zip(*[(mb_per_s(2), mb_per_s(1)) for _ in range(TURNS)], strict=True))
+    return {"mb_per_s": forwarded, "percent_of_local": forwarded / local * 100}
+
+
+async def _move(target: Target, leader: int) -> None:
+    async with Admin(target.bootstrap) as admin:
+        async for refused in refused_rollovers(admin, TOPIC, [0], leader):
+            raise RuntimeError(f"the rollover was refused: {refused.error_message}")
 
 
 @contextlib.contextmanager
