@@ -21,7 +21,9 @@ services:
     environment:
       <<: *settings
       WALRUS_ADVERTISED_LISTENER: localhost:9092
-    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9094:9094"]
+      WALRUS_GATEWAY_LISTEN: 0.0.0.0:9095 # this port alone reaches the whole cluster
+      WALRUS_GATEWAY_ADVERTISED_LISTENER: localhost:9095
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:9094:9094", "127.0.0.1:9095:9095"]
     volumes: ["node-1:/data"]
 
   node-2:

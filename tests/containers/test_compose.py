@@ -91,6 +91,8 @@ def test_the_cluster_keeps_its_records_through_down_and_up(
     up()
     traffic.read_again()
     assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
+    with CheckedTraffic(compose("port", "node-1", "9095"), "through-the-gateway") as other:
+        other.wait_for_progress()
     prometheus = container("prometheus")
     wait_for_series(prometheus, "sum(walrus_ready) == 3")
     wait_for_series(prometheus, f'sum(kafka_topic_partition_current_offset{{topic="orders"}}) == {traffic.sent}')
