@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from contextlib import ExitStack, closing
 
-import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 from testcontainers.core.wait_strategies import LogMessageWaitStrategy
-
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 GATEWAY_PORT = 9095
 PATIENCE_S = 60

@@ -281,7 +281,7 @@ async def test_a_silent_node_holds_producers_back_until_it_is_given_up(
             nodes[0].image.nodes[3].listeners["CLIENT"] = silent.getsockname()
             for _ in range(100):
                 wire.send(request, 9)
-            await until(lambda: not connection._is_reading)
+            await until(lambda: connection.outgoing.unanswered_bytes >= limit_bytes // 2 and not connection._is_reading)
             assert gateway(nodes[0]).memory.used_bytes < 2 * limit_bytes
             monkeypatch.setattr(upstreams, "MAX_SILENT_CHECKS", 1)
             codes = {only_partition(await wire.receive(request, 9)).error_code for _ in range(100)}
