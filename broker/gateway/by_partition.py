@@ -172,10 +172,16 @@ async def forward_describe_producers(
 async def forward_offset_for_leader_epoch(
     request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: GatewayContext
 ) -> Any:
-    """Forward OffsetForLeaderEpoch."""
+    """Forward OffsetForLeaderEpoch. Metadata shows -1 as the current epoch, so that is what -1 means here."""
 
     def entries(message: Any) -> Iterable[Entry]:
         return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
+
+    def with_real_epochs() -> Iterable[Entry]:
+        for key, wanted in _unfenced(entries(request)):
+            if wanted.leader_epoch == NO_EPOCH and (segment := context.links.upstreams.open_segment(*key)):
+                wanted.leader_epoch = segment.leader_epoch
+            yield key, wanted
 
     def topic(name: str, partitions: list[Any]) -> Any:
         return offset_for_leader_epoch.OffsetForLeaderTopicResult(topic=name, partitions=partitions)
@@ -185,5 +191,5 @@ async def forward_offset_for_leader_epoch(
         entries,
         lambda index, code: offset_for_leader_epoch.EpochEndOffset(partition=index, error_code=code),
     )
-    topics = await _ask_leaders(request, _unfenced(entries(request)), shape, topic, context)
+    topics = await _ask_leaders(request, with_real_epochs(), shape, topic, context)
     return offset_for_leader_epoch.OffsetForLeaderEpochResponse(topics=topics)
