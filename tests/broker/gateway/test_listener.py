@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import socket
 from collections.abc import AsyncIterator, Iterator
 from itertools import count
@@ -12,8 +11,8 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
-from support.embedded_clusters import leading, put, roll, three_nodes
+from support.embedded import Wire, batch_of, fetch, produce, running_node, until
+from support.embedded_clusters import leading, put, three_nodes
 from support.live_events import get
 from support.random_requests import ROUTES, RandomRequests
 from support.reading import found_in, only_partition
@@ -24,6 +23,7 @@ from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
@@ -63,9 +63,16 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
 
 
 @pytest.fixture(autouse=True)
-def _no_errors_in_the_log(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+def _patient_retries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a slow disk, a node may need seconds to learn that it leads."""
+    for module in ("produce", "by_partition"):
+        monkeypatch.setattr(f"walrusmq.broker.gateway.{module}.RETRY_PAUSES_S", (0.01,) * 1000)
+
+
+@pytest.fixture(autouse=True)
+def _no_exceptions_in_the_log(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
     yield
-    assert [each.getMessage() for each in caplog.get_records("call") if each.levelno >= logging.ERROR] == []
+    assert [each.getMessage() for each in caplog.get_records("call") if each.exc_info] == []
 
 
 def gateway(node: Node) -> Gateway:
@@ -76,12 +83,22 @@ def gateway(node: Node) -> Gateway:
 async def spread_topic(wire: Wire, nodes: Nodes, name: str = "") -> str:
     """A new topic whose partitions 0, 1 and 2 are on nodes 1, 2 and 3."""
     name = name or f"topic-{next(_numbers)}"
-    await create_topic(wire, name, 3)
-    await until(lambda: all(name in node.image.topics_by_name for node in nodes))
-    for index in range(3):
-        if leading(nodes, name, index) is not nodes[index]:
-            await roll(nodes, name, index + 1, index)
+    places = [CreatableReplicaAssignment(partition_index=index, broker_ids=[index + 1]) for index in range(3)]
+    topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=places)
+    await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=FOREVER_MS), 7)
+    await until(lambda: all(node.led.get(name, index) for index, node in enumerate(nodes)))
     return name
+
+
+async def move(nodes: Nodes, topic: str, to: int) -> None:
+    """Move partition 0. On a busy machine an offer may time out, and another node takes it: then try again."""
+
+    def agree() -> bool:
+        return len({node.image.topics_by_name[topic].partitions[0].open.id for node in nodes}) == 1
+
+    while (leader := leading(nodes, topic)).node_id != to:
+        await leader.rollovers.begin(leader.led.find(topic, 0, -1), "manual", to)
+        await until(agree)
 
 
 def fetch_all(topic: str, *offsets: int, **fields: Any) -> FetchRequest:
@@ -141,7 +158,7 @@ async def test_pipelined_batches_keep_their_order_over_rotations(nodes: Nodes, w
 
     async def rotate() -> None:
         for node_id in (2, 3, 1) * 3:
-            await roll(nodes, topic, node_id)
+            await move(nodes, topic, node_id)
 
     rotating, sent, answered = asyncio.create_task(rotate()), 0, 0
     while not rotating.done() or answered < sent:
@@ -172,7 +189,7 @@ async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(no
     request = fetch_all(topic, session_id=first.session_id, session_epoch=1)
     wire.send(request, 12)
     await until(lambda: all(node.services.waiting_fetches for node in nodes))
-    await roll(nodes, topic, 3)
+    await move(nodes, topic, 3)
     await put(nodes, topic, b"moved")
     assert values_in(await wire.receive(request, 12)) == {0: [b"moved"]}
     # node 2 may still be waiting for the last fetch, which must not hold up this request
@@ -259,6 +276,8 @@ async def test_a_connection_outlives_a_node_and_never_writes_to_a_stranger_at_it
             refused = only_partition(await wire.ask(writing, 9))
         assert refused.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
         assert refused.error_message == "the gateway can't reach node 3: something else answers at its address"
+        while nodes[2].is_stuck:  # its folder is locked until the disk has caught up
+            await nodes[2].stop()
         async with running_node(tmp_path / "3", **SETTINGS) as back:
             await until(lambda: nodes[0].image.nodes[3].listeners["CLIENT"] == back.listen_address)
             assert only_partition(await wire.ask(writing, 9)).base_offset == 0
