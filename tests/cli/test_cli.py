@@ -50,6 +50,8 @@ def test_no_command_is_a_usage_error_that_shows_the_help(capsys: pytest.CaptureF
     [
         ("serv", "no command 'serv': did you mean serve?"),
         ("start", "did you mean serve?"),
+        ("drain 2", "no command 'drain': did you mean node drain?"),
+        ("nodes drain 2", "no command 'nodes drain': did you mean node drain?"),
         ("zzz", "walrusmq --help"),
         ("--verison", "--version"),
     ],
@@ -57,7 +59,7 @@ def test_no_command_is_a_usage_error_that_shows_the_help(capsys: pytest.CaptureF
 def test_an_unknown_command_is_a_usage_error_with_the_nearest(
     word: str, advice: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main([word]) == 2
+    assert main(word.split()) == 2
     captured = capsys.readouterr()
     assert advice in captured.err
     assert captured.out == ""

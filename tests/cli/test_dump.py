@@ -6,6 +6,7 @@ import asyncio
 import json
 import random
 import shutil
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +68,13 @@ def test_it_shows_batches_records_and_index(log: Path, capsys: Captured) -> None
     lines = capsys.readouterr().out.splitlines()
     assert lines[1].split() == ["0", "2-3", "2", str(BATCH_BYTES), "2023-11-14T22:13:20.000Z", "none", "0", "-"]
     assert lines[-1] == f"ok {log}: orders/0, offsets 2-41, 40 records, {BATCHES * BATCH_BYTES:,} bytes"
+
+
+def test_each_of_several_files_is_named_above_its_batches(log: Path, capsys: Captured) -> None:
+    logs = log.with_name("0000000001.log"), log
+    assert main(["dump", *map(str, logs)]) == 0
+    pairs = pairwise(capsys.readouterr().out.splitlines())
+    assert [above for above, line in pairs if "CODEC" in line] == [f"==> {each} <==" for each in logs]
 
 
 @pytest.mark.parametrize("number", [0, 7, BATCHES - 1])

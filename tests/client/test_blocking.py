@@ -26,6 +26,19 @@ def test_each_method_has_its_twin(name: str) -> None:
     assert methods(getattr(client, name)) - ASYNCIO_ONLY == methods(getattr(blocking, name))
 
 
+@pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
+def test_a_plain_with_points_to_the_twin(name: str) -> None:
+    with pytest.raises(TypeError, match=r"`async with`.*walrusmq\.blocking"), getattr(client, name)("localhost"):
+        pass
+
+
+@pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
+@pytest.mark.parametrize("wrong", [{"bootstrap.servers": "localhost"}, None])
+def test_the_first_argument_must_be_an_address(name: str, wrong: object) -> None:
+    with pytest.raises(TypeError, match="the first argument is an address"):
+        getattr(blocking, name)(wrong)
+
+
 @pytest.mark.parametrize("limit_s", [5, pytest.param(0.3, marks=pytest.mark.soak)])  # the second needs a quiet machine
 def test_ctrl_c_interrupts_calls_that_wait_for_a_broker_that_hangs(walrus: Broker, limit_s: float) -> None:
     def interrupt(call: Callable[[], object]) -> None:

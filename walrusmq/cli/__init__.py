@@ -25,8 +25,12 @@ REMOVED = 3
 INTERRUPTED = 130
 UNREAD = 141
 
-#: What people type for `serve` out of habit.
-HABITS = ("start", "run", "up", "server", "broker")
+#: What people type, and the command that they mean.
+HABITS = {
+    **dict.fromkeys(("start", "run", "up", "server", "broker"), "serve"),
+    **{typed: f"node {verb}" for verb in ("set", "drain", "remove", "recover") for typed in (verb, f"nodes {verb}")},
+    "gateway": "serve --gateway-listen",
+}
 #: A shell sets this variable when it asks for completions.
 COMPLETION_VARIABLE = "_WALRUSMQ_COMPLETE"
 PROGRAM = "walrusmq"
@@ -89,6 +93,8 @@ class Commands(Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in COMMANDS:
             raise click.UsageError(_no_command(args[0]), ctx)
+        if (typed := " ".join(args[:2])) in HABITS:
+            raise click.UsageError(_no_command(typed), ctx)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -159,5 +165,5 @@ def _run(words: list[str]) -> int:
 def _no_command(word: str) -> str:
     import difflib
 
-    nearest = ["serve"] if word in HABITS else difflib.get_close_matches(word, COMMANDS, n=1)
+    nearest = [HABITS[word]] if word in HABITS else difflib.get_close_matches(word, COMMANDS, n=1)
     return f"there is no command {word!r}" + (f": did you mean {nearest[0]}?" if nearest else "")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from walrusmq.cli.commands import Failed, show_result
+from walrusmq.cli.commands import Failed, count, show_result
 from walrusmq.cli.nodes import UP, described
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.protocol.error_codes import ErrorCode
@@ -50,7 +50,7 @@ async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, as_json: bool
         show_result(as_json, result, f"node {node_id} leads new partitions again")
         return
     while leaving := await _led_by(node_id, admin):
-        click.echo(f"node {node_id} is handing over {len(leaving)} partition(s)", err=as_json)
+        click.echo(f"node {node_id} is handing over {count(len(leaving), 'partition')}", err=as_json)
         for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
             async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
                 raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")

@@ -41,7 +41,10 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     """
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records
-    for log in [log for path in paths for log in _logs(path)]:
+    logs = [log for path in paths for log in _logs(path)]
+    for log in logs:
+        if len(logs) > 1 and not is_brief and not as_json:
+            click.secho(f"\n==> {log} <==", bold=True)
         try:
             with log.open("rb") as file:
                 segment = Inspection(log, file.fileno())

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
-from walrusmq.client.errors import BrokerError, check
+from walrusmq.client.errors import AsyncioOnly, BrokerError, check
 from walrusmq.client.metadata import Node, TopicPartition
 from walrusmq.client.offsets import Moment, find_offsets, timestamp_of
 from walrusmq.protocol.error_codes import ErrorCode
@@ -114,7 +114,7 @@ class GroupDescription(NamedTuple):
     members: tuple[MemberDescription, ...]
 
 
-class Admin:
+class Admin(AsyncioOnly):
     """Looks after topics, consumer groups and nodes. What a broker refuses raises a BrokerError.
 
     >>> async with Admin("localhost:9092") as admin:

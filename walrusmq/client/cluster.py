@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import wraps
 from typing import Any, TypeVar, cast
 
@@ -45,6 +45,8 @@ def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
     >>> parse_addresses("localhost,[::1]:19092,9192")
     [('localhost', 9092), ('::1', 19092), ('127.0.0.1', 9192)]
     """
+    if isinstance(servers, Mapping) or not isinstance(servers, Iterable):
+        raise TypeError(f'the first argument is an address like "localhost:9092", not {type(servers).__name__}')
     texts = [text for each in ([servers] if isinstance(servers, str) else servers) for text in each.split(",")]
     addresses = []
     for text in map(str.strip, texts):

@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 import ssl
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Generic, Self
 
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import fetch_committed
-from walrusmq.client.errors import BrokerError, Closed, Unreadable, check_positive
+from walrusmq.client.errors import AsyncioOnly, BrokerError, Closed, Unreadable, check_positive
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.group import Group, Listener, Listeners
 from walrusmq.client.member import Member
@@ -27,7 +27,7 @@ from walrusmq.client.tracing import Tracer
 from walrusmq.protocol.error_codes import ErrorCode
 
 
-class Consumer(Generic[K, V]):
+class Consumer(AsyncioOnly, Generic[K, V]):
     """Reads records from topics, all partitions of each.
 
     >>> async with Producer("localhost:9092") as producer:
@@ -85,7 +85,7 @@ class Consumer(Generic[K, V]):
         check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
         if not all(isinstance(name, str) for name in topics):
             raise TypeError('name each topic on its own: Consumer("localhost:9092", "orders", "payments")')
-        if not isinstance(bootstrap_servers, str):
+        if isinstance(bootstrap_servers, Iterator):  # it is read more than once
             bootstrap_servers = list(bootstrap_servers)
         self._topics = topics
         self._group_id = group

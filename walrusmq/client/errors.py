@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from walrusmq.protocol.error_codes import ErrorCode
 
 
@@ -115,3 +117,15 @@ def check_positive(**settings: int) -> None:
     for name, value in settings.items():
         if value <= 0:
             raise ValueError(f"{name} must be above 0, not {value}")
+
+
+class AsyncioOnly:
+    """Makes a plain ``with`` on an asyncio client fail with advice."""
+
+    if not TYPE_CHECKING:  # so type checkers still reject it
+
+        def __enter__(self) -> None:
+            raise TypeError("this client needs `async with`: without asyncio, import it from walrusmq.blocking")
+
+        def __exit__(self, *_: object) -> None:
+            """Python looks this up before it calls ``__enter__``."""

@@ -15,7 +15,7 @@ from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.batch import Delivery, RecordMetadata
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers
-from walrusmq.client.errors import BufferFull, Closed, Timeout, check_positive
+from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_positive
 from walrusmq.client.records import HeadersLike, SentK, SentV, as_bytes, encode_headers
 from walrusmq.client.sender import Sender
 from walrusmq.client.tracing import Tracer
@@ -29,7 +29,7 @@ MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
 
-class Producer(Generic[SentK, SentV]):
+class Producer(AsyncioOnly, Generic[SentK, SentV]):
     """Sends records to topics.
 
     >>> async with Producer("localhost:9092") as producer:
