@@ -228,7 +228,8 @@ def _code_for(error: BaseException | None) -> int:
 
 def _fail_to_write(settings: Settings, error: OSError) -> int:
     why = error.strerror or error
-    return _fail(f"can't write the ready file {settings.ready_file} (setting ready.file): {why}", settings)
+    path = os.path.abspath(settings.ready_file or "")
+    return _fail(f"can't write the ready file {path} (setting ready.file): {why}", settings)
 
 
 def _fail(message: str, settings: Settings) -> int:
