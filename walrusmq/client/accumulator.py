@@ -167,6 +167,8 @@ class Accumulator:
         batch = queue.batches[-1] if queue.batches else None
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
             self._wake(batch is not None)
+            if batch is not None:
+                batch.limit_bytes = CLOSED  # if it is the sticky one, a smaller record could overtake this one
             batch = Batch(queue, self._now() + self.timeout_s, max(self._batch_bytes, size_bytes))
             queue.batches.append(batch)
             self._unfinished.add(batch)
