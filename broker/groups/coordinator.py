@@ -84,8 +84,8 @@ class GroupCoordinator:
         """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
         self._tasks = Tasks(logger)
         self._alarms = Alarms(self.now_ms, self._ring)
-        self._led: set[int] = set()
-        """The partitions whose groups are here, or are being loaded."""
+        self._led: dict[int, int] = {}
+        """The partitions whose groups are here or are being loaded, and the ids of their open segments."""
         self._one_by_one = asyncio.Lock()
         """Partitions are loaded and forgotten in turn: one that goes and comes back is forgotten first."""
         self._waiting: dict[Deferred, Any] = {}
@@ -100,7 +100,7 @@ class GroupCoordinator:
         topic = self._log.topic
         if topic is not None:
             self._topic_id = topic.id
-            self._led = self._log.led_indexes
+            self._led = self._log.led_segments
             stored = [each for each in self._log.partitions if each.log_start_offset < each.high_watermark]
             self._log.loading.update(partition.index for partition in stored)
             self._tasks.run(self._load_all(stored), f"loading {OFFSETS_TOPIC}")
@@ -260,7 +260,7 @@ class GroupCoordinator:
     def _follow(self, _: int, command: Any, result: Any) -> None:
         if isinstance(command, CreateTopic) and command.name == OFFSETS_TOPIC:
             self._topic_id = command.topic_id
-            self._led = self._log.led_indexes
+            self._led = self._log.led_segments
         elif isinstance(command, DeleteTopic):
             if command.topic_id == self._topic_id:
                 self._forget_all()
@@ -271,11 +271,13 @@ class GroupCoordinator:
 
     def _look_who_leads(self) -> None:
         """Take over the groups of partitions that this node now leads, and forget those that others lead."""
-        before, self._led = self._led, self._log.led_indexes
-        for index in before - self._led:
+        before, self._led = self._led, self._log.led_segments
+        # if a snapshot skipped a whole segment, another node may have stored commits in it
+        kept = {index for index in before.keys() & self._led.keys() if self._led[index] <= before[index] + 1}
+        for index in before.keys() - kept:
             self._log.loading.discard(index)
             self._tasks.run(self._forget_partition(index), f"forgetting the groups of {OFFSETS_TOPIC}-{index}")
-        gained = [partition for index in self._led - before if (partition := self._log.led(index)) is not None]
+        gained = [partition for index in self._led.keys() - kept if (partition := self._log.led(index)) is not None]
         if gained:
             self._log.loading.update(partition.index for partition in gained)
             self._tasks.run(self._load_all(gained), f"loading more of {OFFSETS_TOPIC}")
@@ -292,7 +294,7 @@ class GroupCoordinator:
     def _forget_all(self) -> None:
         """Forget everything, because ``__consumer_offsets`` was deleted."""
         self._topic_id = b""
-        self._led = set()
+        self._led = {}
         self._log.loading.clear()
         groups = list(self._groups.values())
         self._groups.clear()

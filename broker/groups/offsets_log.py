@@ -95,10 +95,10 @@ class OffsetsLog:
         return [partition for index in indexes if (partition := self._led.get(topic.id, index)) is not None]
 
     @property
-    def led_indexes(self) -> set[int]:
-        """The partitions that this node leads, according to the image."""
+    def led_segments(self) -> dict[int, int]:
+        """The id of the open segment of each partition that this node leads, according to the image."""
         partitions = [] if self.topic is None else self.topic.partitions
-        return {index for index, image in enumerate(partitions) if image.open.leader == self._led.node_id}
+        return {index: each.open.id for index, each in enumerate(partitions) if each.open.leader == self._led.node_id}
 
     def led(self, index: int) -> Partition | None:
         """The partition if this node leads it."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, create_topic, until
-from support.embedded_clusters import leading, three_nodes
+from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -39,5 +39,33 @@ def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
                 assert await member.heartbeat(wire) == 0
                 assert await committed(wire, "simple") == (7, "")
                 assert await commit(wire, "simple", 8) == 0
+
+    asyncio.run(scenario())
+
+
+def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_and_came_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
+
+    async def scenario() -> None:
+        async with three_nodes(tmp_path, offsets_topic_num_partitions=1, lease_ms=60_000) as nodes:
+            async with await Wire.to(nodes[0]) as wire:
+                await make_coordinator(wire)
+                await create_topic(wire, "t")
+            await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+            first = leading(nodes, OFFSETS_TOPIC)
+            second = nodes[first.node_id % 3]
+            async with await Wire.to(first) as to_first, await Wire.to(second) as to_second:
+                assert await commit(to_first, "g", 7) == 0
+                first.image.unsubscribe(first.coordinator._follow)
+                await roll(nodes, OFFSETS_TOPIC, second.node_id)
+                await loaded(second)
+                assert await commit(to_second, "g", 8) == 0
+                await roll(nodes, OFFSETS_TOPIC, first.node_id)
+                first.image.subscribe(first.coordinator._follow)
+                first.coordinator.catch_up()
+                await loaded(first)
+                assert await committed(to_first, "g") == (8, "")
 
     asyncio.run(scenario())
