@@ -234,6 +234,7 @@ class SegmentStore:
         partition.leave(NotLeaderOrFollower)
         folder, last_id = partition.log.folder, partition.log.facts.id
         if folder.is_made:
+            self._found.add(folder_name(topic_id, index))
             self.background.start(f"tidying up {folder.path}", partial(folder.remove_empty, [last_id, last_id + 1]))
 
     async def read_held(self, held: HeldSegment, offset: int, max_bytes: int) -> Stretch:

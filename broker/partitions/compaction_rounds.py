@@ -24,6 +24,7 @@ from walrusmq.segments.compacted_files import (
 )
 from walrusmq.segments.compaction import DEFAULT_MAX_KEYS, CleaningPlan, CompactionRules, NewestOffsets, plan_cleaning
 from walrusmq.segments.facts import SealedSegment, place_of
+from walrusmq.segments.held_segments import HeldSegment
 from walrusmq.segments.log_config import FOREVER
 
 if TYPE_CHECKING:
@@ -49,7 +50,24 @@ class DueRound(NamedTuple):
 
 
 class _SegmentsGone(Exception):
-    """Retention or a deletion removed the segments first. The round ends, and the next one starts afresh."""
+    """The segments were removed, or the partition moved. The round ends, and the next one starts afresh."""
+
+
+class _WhileLed(Pace):
+    """Ends a round when its partition leaves this node.
+
+    The next leader reuses the round's generation numbers. If the partition comes back, those files hold live records.
+    """
+
+    def __init__(self, pace: Pace, partition: Partition) -> None:
+        super().__init__()
+        self._pace = pace
+        self._partition = partition
+
+    def step(self) -> None:
+        self._pace.step()
+        if self._partition.is_gone:
+            raise _SegmentsGone
 
 
 class CompactionRounds:
@@ -99,6 +117,8 @@ class CompactionRounds:
     async def run(self, due: DueRound) -> None:
         """Compact a partition as far as its keys fit in memory."""
         partition = due.partition
+        if partition.is_gone:
+            return
         before = list(partition.chain.sealed)
         began_s = self._clock.monotonic()
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
@@ -142,7 +162,7 @@ class CompactionRounds:
             self._store.files,
             partition.log.folder,
             CompactionRules(now_ms, rules.delete_retention_ms, producer_ends, partition.config.max_unpacked_bytes),
-            self._pace,
+            _WhileLed(self._pace, partition),
         )
 
     async def _compact(
@@ -155,6 +175,8 @@ class CompactionRounds:
         may_leave: bool,
     ) -> None:
         """Compact one segment. Raises _SegmentsGone."""
+        if partition.is_gone:
+            raise _SegmentsGone
         # a generation with an unknown outcome may still take effect, so its number isn't reused
         key = partition, facts.id
         generation = self._generations[key] = max(self._generations.get(key, 0), facts.generation) + 1
@@ -177,6 +199,8 @@ class CompactionRounds:
         except (StaleCompaction, UnknownTopicId) as error:
             await self._run_aside(partial(partition.log.folder.remove_log, facts.id, generation))
             raise _SegmentsGone from error
+        if partition.is_gone and not compacted.size_bytes:  # it moved meanwhile, so nothing else removes the files
+            self._store.drop_held(HeldSegment(partition.topic, partition.topic_id, partition.index, facts))
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
         """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed."""

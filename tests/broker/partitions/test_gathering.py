@@ -10,11 +10,12 @@ from typing import Any
 
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node, until
-from support.embedded_clusters import leading, roll, three_nodes
+from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import only_partition, read_compacted
 
-from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
+from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.held_segments import HeldSegment
 
@@ -28,6 +29,11 @@ LEADERS = (1, 2, 3, 1, 2, 1)
 
 Found = list[tuple[int, bytes | None, bytes | None]]
 """Offset, key and value of each record."""
+
+
+@pytest.fixture(autouse=True)
+def _patient_offers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
 
 
 async def write(nodes: Sequence[Node]) -> None:
@@ -132,5 +138,53 @@ def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_pat
             await until(lambda: two.metrics.compactions > 0)
             assert holders(two) == {2}
             assert await read(two) == sorted({record[1]: record for record in before}.values())
+
+    asyncio.run(scenario())
+
+
+def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(tmp_path: Path) -> None:
+    async def seal(nodes: Sequence[Node], *keys: bytes) -> None:
+        records = [Record(place, 1_000, key, b"value") for place, key in enumerate(keys)]
+        async with await Wire.to(nodes[0]) as wire:
+            assert only_partition(await wire.ask(produce("t", encode_batch(records)), 9)).error_code == 0
+        await roll(nodes, "t", 1)
+
+    async def scenario() -> None:
+        async with three_nodes(tmp_path, log_cleaner_backoff_ms=600_000, lease_ms=60_000) as nodes:
+            one, two, _ = nodes
+            async with await Wire.to(one) as wire:
+                topic_id = await create_topic(wire, "t", cleanup_policy="compact", min_cleanable_dirty_ratio="0")
+            await until(lambda: all(topic_id in node.image.topics for node in nodes))
+            if leading(nodes, "t") is not one:
+                await roll(nodes, "t", 1)
+            await seal(nodes, b"a", b"a", b"b")
+            await one.cleaner.compact_all()
+            await seal(nodes, b"b")
+            rounds = one.cleaner._loaded_rounds()
+            waiting = await rounds.due(*next(one.cleaner._compacted()))  # as if behind a large partition's round
+            assert waiting is not None
+            await one.services.requested_rollovers.roll_over(topic_id, 0, 2)
+            await until(lambda: holders(two) == {2})
+            await two.cleaner.compact_all()
+            await two.services.requested_rollovers.roll_over(topic_id, 0, 1)
+            await until(lambda: holders(one) == {1})
+            await rounds.run(waiting)
+            assert await read(one) == [(1, b"a", b"value"), (3, b"b", b"value")]
+
+    asyncio.run(scenario())
+
+
+def test_deleting_a_topic_removes_the_segments_that_its_first_leader_still_holds(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with three_nodes(tmp_path, **SETTINGS) as nodes:
+            async with await Wire.to(nodes[0]) as wire:
+                topic_id = await create_topic(wire, "t")
+            await until(lambda: all(topic_id in node.image.topics for node in nodes))
+            await put(nodes, "t", b"value")
+            first = leading(nodes, "t").node_id
+            await roll(nodes, "t", first % 3 + 1)
+            (folder,) = (tmp_path / str(first) / "topics").iterdir()
+            await nodes[0].proposer.propose(DeleteTopic(topic_id=topic_id))
+            await until(lambda: not folder.exists())
 
     asyncio.run(scenario())
