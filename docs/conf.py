@@ -7,7 +7,6 @@ from walrusmq import __version__
 project = html_title = "WalrusMQ"
 release = __version__
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
-exclude_patterns = ["examples/**"]
 default_role = "py:obj"
 highlight_language = "none"
 maximum_signature_line_length = 100

@@ -13,7 +13,7 @@ from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
-EXAMPLES = Path(__file__).parents[2] / "docs" / "examples"
+EXAMPLES = Path(__file__).parents[2] / "examples"
 PRINTED = {
     "dead_letters.py": "charged 10\ncharged 30\nset aside b'plenty' from offset b'1'\n",
     "faststream_app.py": "Welcome, Ada!\n",
