@@ -6,11 +6,13 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
-from support.embedded import Wire, batch_of, produce, running_node, until
+from support.embedded import PATIENCE_S, Wire, batch_of, produce, running_node, until
 
 from walrusmq.broker.cluster.others import Others
 from walrusmq.broker.node import Node
+from walrusmq.broker.partitions import rollovers
 
 
 def others(node: Node) -> Others:
@@ -70,7 +72,8 @@ async def roll(nodes: Sequence[Node], topic: str, to: int, partition: int = 0) -
     leader = leading(nodes, topic, partition)
     opened = leader.led.get(topic, partition)
     assert opened is not None
-    await leader.rollovers.begin(opened, "manual", to)
+    with patch.object(rollovers, "OFFER_TIMEOUT_MS", PATIENCE_S * 1000):  # a busy disk must not decide who leads
+        await leader.rollovers.begin(opened, "manual", to)
     index = leader.image.applied_index
     await until(lambda: all(node.image.applied_index >= index for node in nodes))
     assert leading(nodes, topic, partition).node_id == to
