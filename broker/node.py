@@ -22,13 +22,13 @@ from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_metrics import (
-    Census,
     new_metrics,
     provide_cluster_metrics,
     provide_gateway_metrics,
     provide_node_metrics,
     provide_transport_metrics,
 )
+from walrusmq.broker.node_pages import NodePages
 from walrusmq.broker.partitions.cleaner import Cleaner
 from walrusmq.broker.partitions.found_segments import record_found_segments
 from walrusmq.broker.partitions.gathering import Gathering
@@ -68,12 +68,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.overview.own_activity import OwnActivity
-    from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.partitions.emptying import Emptying
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
-    from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
-    from walrusmq.broker.server.tracing import Tracer
     from walrusmq.broker.settings.node_settings import Settings
 
 logger = logging.getLogger("walrusmq.node")
@@ -168,7 +164,7 @@ class Node:
             self.me, self.image, self.proposer, self.led, self.rollovers, self._gathering, self.cluster.ask
         )
         self.cluster.answer(requested_rollovers.answers)
-        self.cluster.answer(lambda: self._own_activity.answers())
+        self.cluster.answer(lambda: self._pages.own_activity.answers())
         self._emptying: Emptying | None = None
         self._coordinator: GroupCoordinator | None = None
         self.services = Services(
@@ -204,16 +200,21 @@ class Node:
             self.clock,
             self.metrics,
         )
+        self._pages = NodePages(
+            self.services,
+            self.life,
+            self.listener,
+            self._dispatcher,
+            coordinator=lambda: self._coordinator,
+            unready=self.unready_reasons,
+            warnings=self.warnings,
+        )
         provide_node_metrics(self.metrics, self.image, self.store, self.listener, self.loop_lag)
         provide_gateway_metrics(self.metrics, lambda: self.gateway)
         provide_transport_metrics(self.metrics, self.transport_counters)
         provide_cluster_metrics(self.metrics, self.services, lambda: self._coordinator)
         self.metrics.provide(READY, lambda: int(not self.unready_reasons()))
         self.log: MetadataLog
-        self._http: HttpServer | None = None
-        self._census: Census | None = None
-        self._slow_request_ms = -1
-        self._overview: OverviewPages | None = None
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
         self._has_opened = False
@@ -266,7 +267,8 @@ class Node:
         self._opened.push_async_callback(self._stop_listener)
         if settings.gateway_listen is not None:
             self._bind_gateway(settings.gateway_listen)
-        await self._serve_http()
+        self._opened.push_async_callback(self._pages.stop)
+        self.http_address = await self._pages.start()
         await self.cluster.register(self.listen_address)
         await self._end_draining()
         # in a cluster, a node learns which of its log entries are committed while it registers
@@ -402,9 +404,7 @@ class Node:
         for listener in self._listeners:
             listener.change_limits(_limits(self.settings))
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
-        if self.settings.slow_request_ms != self._slow_request_ms:
-            self._slow_request_ms = self.settings.slow_request_ms
-            self._tracer.log_slower_than(self._slow_request_ms)
+        self._pages.log_slower_than(self.settings.slow_request_ms)
 
     @property
     def coordinator(self) -> GroupCoordinator:
@@ -467,18 +467,6 @@ class Node:
             lambda: emptying.is_wanted or self.life.is_stopping,
         )
         return {**for_others.answers(), EmptyNodeRequest: emptying.answer}
-
-    @cached_property
-    def _own_activity(self) -> OwnActivity:
-        from walrusmq.broker.overview.own_activity import OwnActivity
-
-        return OwnActivity(
-            self.services,
-            self.listener,
-            coordinator=lambda: self._coordinator,
-            unready=self.unready_reasons,
-            warnings=self.warnings,
-        )
 
     async def _stop_emptying(self) -> None:
         if self._emptying is not None:
@@ -585,46 +573,6 @@ class Node:
     def _answer_grace_s(self) -> float:
         """How much longer the stop waits for clients."""
         return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())
-
-    async def _serve_http(self) -> None:
-        from walrusmq.broker.overview import PATHS
-        from walrusmq.broker.server.http import HttpServer
-        from walrusmq.broker.server.http_pages import node_pages
-
-        address = self.settings.http_listen
-        pages = node_pages(self.metrics, self.unready_reasons, self.warnings, self._before_scrape)
-        self._http = HttpServer((address.host, address.port), {**dict.fromkeys(PATHS, self._overview_page), **pages})
-        self._opened.push_async_callback(self._http.stop)
-        with naming_setting("http.listen", address):
-            await self._http.start()
-        self.http_address = self._http.address
-
-    @cached_property
-    def _tracer(self) -> Tracer:
-        from walrusmq.broker.server.tracing import Tracer
-
-        return Tracer(self.listener, self._dispatcher, self.store.counters.synced_s)
-
-    async def _before_scrape(self) -> None:
-        """The first scrape starts the measurements that cost something. A node that nobody scrapes is spared them."""
-        if self.is_stopping:
-            return
-        if self._census is None:
-            self._census = Census(self.services, lambda: self._coordinator)
-            self._tracer.start_sampling()
-            self._opened.callback(self._tracer.stop_sampling)
-        await self.turns.run(self._census.take())
-
-    async def _overview_page(self, request: HttpRequest) -> HttpResponse:
-        """Load the overview on first use."""
-        if self._overview is None:
-            from walrusmq.broker.server.http_pages import import_in_thread
-
-            await import_in_thread("walrusmq.broker.overview.pages")
-            from walrusmq.broker.overview.pages import OverviewPages
-
-            self._overview = self._overview or OverviewPages(self.services, self._own_activity)
-        return await self._overview.answer(request)
 
     def _failed(self, error: BaseException) -> None:
         self.is_serving = False
