@@ -153,7 +153,7 @@ class Partition(PartitionLog):
         )
         self._syncs_each = config.effective_durability is Durability.BATCH
         self.thresholds = Thresholds(config, self.log)
-        if self in self.shared.write_problems:
+        if self in self.shared.refused_writes:
             self.thresholds.ms = AT_ONCE
 
     def append(self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER) -> Appended:
@@ -287,7 +287,7 @@ class Partition(PartitionLog):
         self.is_open = self.takes_directly = False
         self.is_gone = True
         self.shared.commit.forget(self.log)
-        self.shared.write_problems.pop(self, None)
+        self.shared.refused_writes.discard(self)
         self.chain.close()
         self.producers.clear()
         self.log.file.close()
@@ -311,7 +311,7 @@ class Partition(PartitionLog):
         return error
 
     def _refused(self, error: OSError, producer_id: int, epoch: int, sequence: int, now_ms: int) -> KafkaStorageError:
-        self.shared.write_refused(self, error)
+        self.shared.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
         if producer_id >= 0:
@@ -342,7 +342,7 @@ class Partition(PartitionLog):
 
     def _first_written(self, now_ms: int) -> None:
         """The first batch of the open segment was written, or the first after the disk had refused one."""
-        self.shared.write_problems.pop(self, None)
+        self.shared.refused_writes.discard(self)
         if self.log.started_ms < 0:
             self.log.started_ms = now_ms
         self.thresholds.started(self.log)

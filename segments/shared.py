@@ -5,26 +5,21 @@ So one partition's bad file doesn't affect another.
 
 from __future__ import annotations
 
-import errno
-import logging
 from typing import Any, Protocol
 
 from walrusmq.segments.background import Background, Removals
 from walrusmq.segments.commit import CommitThread, StoreCounters
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 from walrusmq.segments.files import Files
+from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.sealed_log import IndexCache, SealedLog
 
-logger = logging.getLogger("walrusmq.segments")
-
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""
-ENOUGH_FREE_BYTES = 4 << 20
-"""The free space at which a partition counts as writable again after a full disk."""
 
 
 class Clock(Protocol):
@@ -85,8 +80,7 @@ class Shared:
         """Set by a node that isn't alone."""
         self.looks_for_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
-        self.write_problems: dict[object, OSError] = {}
-        """Partitions whose last append the disk refused."""
+        self.refused_writes = RefusedWrites(files, self.counters)
 
     def make_log(self, folder: PartitionFolder, segment: OpenSegment) -> OpenLog:
         """The log of an open segment, empty; no file is touched."""
@@ -96,22 +90,6 @@ class Shared:
         """The log of a sealed segment; no file is touched."""
         file = LogFile(self.handles, folder.file(facts.id, LOG, facts.generation))
         return SealedLog(facts, file, folder, self.files, self.index_cache, self.background, is_suspect=is_suspect)
-
-    def write_refused(self, partition: object, error: OSError) -> None:
-        """Record a failed append. It is logged once, until an append succeeds."""
-        self.counters.failed_writes += 1
-        if partition not in self.write_problems:
-            logger.error("%s can't be written, so its producers get an error: %s", partition, error)
-        self.write_problems[partition] = error
-
-    def write_failures(self, folder: str) -> list[str]:
-        """The partitions that can't be written now and why, one line each."""
-        problems = self.write_problems
-        full = [partition for partition, error in problems.items() if error.errno == errno.ENOSPC]
-        if full and self.files.free_bytes(folder) >= ENOUGH_FREE_BYTES:
-            for partition in full:
-                del problems[partition]
-        return [f"{partition} can't be written: {error}" for partition, error in problems.items()]
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. The commit thread has ended."""

@@ -352,7 +352,7 @@ class SegmentStore:
 
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
-        return self.shared.write_failures(self.folder)
+        return self.shared.refused_writes.describe(self.folder)
 
     def _folder(self, held: HeldSegment) -> PartitionFolder:
         return PartitionFolder(self.files, self._topics_folder, held.topic, held.topic_id, held.index)

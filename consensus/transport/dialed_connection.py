@@ -21,8 +21,8 @@ from walrusmq.consensus.transport.exchange import Exchange
 from walrusmq.consensus.transport.framed_connection import FramedConnection
 from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_answer, request_frame
 from walrusmq.consensus.transport.hello import DialerHello, Peer
+from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
-from walrusmq.consensus.transport.liveness import Liveness, Verdict
 from walrusmq.consensus.transport.outbox import Outbox
 from walrusmq.consensus.transport.raft_messages import message_bytes, to_wire
 from walrusmq.protocol.codec import Codec, codec
@@ -92,7 +92,7 @@ class DialedConnection(FramedConnection):
         self._exchange: Exchange[Call] = Exchange(sum(self._most_outstanding.values()))
         self._outbox: Outbox[Message] = Outbox(limits.queued_messages, limits.queued_bytes)
         self._is_flush_due = False
-        self._liveness = Liveness(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
+        self._keepalive = Keepalive(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
         self._unsent_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -101,7 +101,7 @@ class DialedConnection(FramedConnection):
         self.write(self._hello.start())
 
     def buffer_updated(self, count: int) -> None:
-        self._liveness.heard()
+        self._keepalive.heard()
         super().buffer_updated(count)
 
     def frame_received(self, frame: memoryview) -> None:
@@ -246,9 +246,9 @@ class DialedConnection(FramedConnection):
             return
         unsent_bytes = self.unsent_bytes
         if unsent_bytes < self._unsent_bytes:
-            self._liveness.heard()
+            self._keepalive.heard()
         self._unsent_bytes = unsent_bytes
-        match self._liveness.check(now_ms, is_waiting=len(self._exchange) > 0):
+        match self._keepalive.check(now_ms, is_waiting=len(self._exchange) > 0):
             case Verdict.DEAD:
                 self.loss = "silent"
                 logger.warning("closed the connection to node %d, which has stopped responding", self._peer.node_id)

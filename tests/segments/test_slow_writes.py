@@ -101,10 +101,10 @@ async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Pat
     assert await offset(kept) == 1
     disk.room = 10
     assert isinstance(await refusal(send(store, partition, "x" * 100)), KafkaStorageError)
-    assert store.shared.write_problems
+    assert store.shared.refused_writes
     disk.heal()
     assert await offset(send(store, partition, "b")) == 2
-    assert not store.shared.write_problems
+    assert not store.shared.refused_writes
     assert await acknowledged(partition, 3) is None
     assert values(read_all(partition)) == [b"a", b"kept", b"b"]
     assert store.counters.failed_writes == 2

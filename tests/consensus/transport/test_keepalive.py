@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from walrusmq.consensus.transport.liveness import Liveness, Verdict
+from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 
 SILENCE_MS = 1_000
 IDLE_PING_MS = 5_000
@@ -16,14 +16,14 @@ class Watched:
 
     def __init__(self) -> None:
         self.now_ms = 0.0
-        self.liveness = Liveness(SILENCE_MS, IDLE_PING_MS, CHECK_MS, 0.0)
+        self.keepalive = Keepalive(SILENCE_MS, IDLE_PING_MS, CHECK_MS, 0.0)
 
     def verdicts(self, duration_ms: int, *, is_waiting: bool) -> Iterable[tuple[float, Verdict]]:
         """When it isn't fine, and what it is then."""
         end_ms = self.now_ms + duration_ms
         while self.now_ms < end_ms:
             self.now_ms += CHECK_MS
-            verdict = self.liveness.check(self.now_ms, is_waiting=is_waiting)
+            verdict = self.keepalive.check(self.now_ms, is_waiting=is_waiting)
             if verdict is not Verdict.FINE:
                 yield self.now_ms, verdict
 
@@ -37,13 +37,13 @@ def test_whoever_answers_pings_may_take_his_time_for_a_request() -> None:
     watched = Watched()
     for _ in range(20):
         assert [verdict for _, verdict in watched.verdicts(SILENCE_MS - CHECK_MS, is_waiting=True)] == [Verdict.PING]
-        watched.liveness.heard()
+        watched.keepalive.heard()
 
 
 def test_an_idle_connection_is_pinged_now_and_then() -> None:
     watched = Watched()
     assert list(watched.verdicts(IDLE_PING_MS, is_waiting=False)) == [(IDLE_PING_MS, Verdict.PING)]
-    watched.liveness.heard()
+    watched.keepalive.heard()
     assert list(watched.verdicts(IDLE_PING_MS, is_waiting=False)) == [(2 * IDLE_PING_MS, Verdict.PING)]
 
 
@@ -63,4 +63,4 @@ def test_silence_from_before_a_request_does_not_count() -> None:
 def test_a_loop_that_was_held_up_blames_nobody() -> None:
     watched = Watched()
     watched.now_ms += 60_000
-    assert watched.liveness.check(watched.now_ms, is_waiting=True) is Verdict.FINE
+    assert watched.keepalive.check(watched.now_ms, is_waiting=True) is Verdict.FINE

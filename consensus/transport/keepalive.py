@@ -13,7 +13,7 @@ class Verdict(Enum):
     DEAD = "dead"
 
 
-class Liveness:
+class Keepalive:
     """Tracks one connection, which is checked every ``check_ms``.
 
     Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.

@@ -1,0 +1,52 @@
+"""Appends that the disk refuses, usually because it is full.
+
+Nothing of such a batch stays in the log. Its producer gets KAFKA_STORAGE_ERROR and retries, reads continue, and /readyz
+gives the reason. Every append tries the disk again, so the partition recovers as soon as there is space.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+
+from walrusmq.segments.commit import StoreCounters
+from walrusmq.segments.files import Files
+
+logger = logging.getLogger("walrusmq.segments")
+
+ENOUGH_FREE_BYTES = 4 << 20
+"""The free space at which a partition counts as writable again after a full disk."""
+
+
+class RefusedWrites:
+    """The partitions whose last append the disk refused."""
+
+    def __init__(self, files: Files, counters: StoreCounters) -> None:
+        self._files = files
+        self._counters = counters
+        self._errors: dict[object, OSError] = {}
+
+    def __contains__(self, partition: object) -> bool:
+        return partition in self._errors
+
+    def __len__(self) -> int:
+        return len(self._errors)
+
+    def add(self, partition: object, error: OSError) -> None:
+        """Record a failed append. It is logged once, until an append succeeds."""
+        self._counters.failed_writes += 1
+        if partition not in self._errors:
+            logger.error("%s can't be written, so its producers get an error: %s", partition, error)
+        self._errors[partition] = error
+
+    def discard(self, partition: object) -> None:
+        """An append has succeeded, or the partition is gone."""
+        self._errors.pop(partition, None)
+
+    def describe(self, folder: str) -> list[str]:
+        """The partitions that can't be written now and why, one line each."""
+        full = [partition for partition, error in self._errors.items() if error.errno == errno.ENOSPC]
+        if full and self._files.free_bytes(folder) >= ENOUGH_FREE_BYTES:
+            for partition in full:
+                del self._errors[partition]
+        return [f"{partition} can't be written: {error}" for partition, error in self._errors.items()]
