@@ -218,6 +218,8 @@ class CompactSegment:
     size_bytes: int = field(Int64, "0+")
     max_timestamp: int = field(Int64, "0+", default=-1)
     max_timestamp_offset: int = field(Int64, "0+", default=-1)
+    written_by: int = field(Int32, "0+", tag=0, default=-1)
+    """The node that has the new log. The command is refused if the segment has left that node meanwhile."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

@@ -499,6 +499,10 @@ class ClusterImage:
             raise StaleCompaction(
                 f"segment {command.segment_id} is no longer on the leader, and only the leader compacts it"
             )
+        if command.written_by >= 0 and command.written_by not in partition.sealed[place].members:
+            raise StaleCompaction(
+                f"segment {command.segment_id} has left node {command.written_by}, which compacted it"
+            )
         if command.size_bytes < 0:
             raise InvalidRequest(f"segment {command.segment_id} can't have {command.size_bytes} bytes")
         compacted = partition.compact(place, command)

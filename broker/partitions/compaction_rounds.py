@@ -23,7 +23,7 @@ from walrusmq.segments.compacted_files import (
     write_cleaned_offset,
 )
 from walrusmq.segments.compaction import DEFAULT_MAX_KEYS, CleaningPlan, CompactionRules, NewestOffsets, plan_cleaning
-from walrusmq.segments.facts import SealedSegment, place_of
+from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.held_segments import HeldSegment
 from walrusmq.segments.log_config import FOREVER
 
@@ -194,6 +194,7 @@ class CompactionRounds:
                     size_bytes=compacted.size_bytes,
                     max_timestamp=compacted.max_timestamp,
                     max_timestamp_offset=compacted.max_timestamp_offset,
+                    written_by=partition.log.facts.leader,
                 )
             )
         except (StaleCompaction, UnknownTopicId) as error:
@@ -203,11 +204,12 @@ class CompactionRounds:
             self._store.drop_held(HeldSegment(partition.topic, partition.topic_id, partition.index, facts))
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
-        """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed."""
+        """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed or has moved."""
         try:
             return await self._run_aside(work)
         except FileNotFoundError as error:
-            if all(place_of(partition.chain.sealed, facts.id) is not None for facts in segments):
+            here = {facts.id for facts in partition.chain.sealed if self._store.holds(facts)}
+            if all(facts.id in here for facts in segments):
                 raise
             raise _SegmentsGone from error
 

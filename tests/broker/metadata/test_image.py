@@ -429,6 +429,14 @@ def test_a_sealed_segment_moves_once_and_to_a_node_that_has_run_since_it_got_the
     applied.image.check()
 
 
+def test_a_compaction_that_arrives_after_its_segment_has_followed_the_leader_is_refused() -> None:
+    applied = Applied(register(1), register(2), create(1, assigned=(1,)))
+    applied.apply(roll(applied.image, next_leader=2, next_members=[2]))
+    applied.apply(move(applied.image, 1, source=1, target=2))
+    refused(applied, compact(1, written_by=1), StaleCompaction, "has left node 1")
+    assert applied.apply(compact(1, written_by=2)).generation == 1
+
+
 def test_a_node_that_was_removed_never_comes_back() -> None:
     applied = Applied(register(1), register(2), register(4))
     value = NamedValue(name="log.retention.ms", value="1")
