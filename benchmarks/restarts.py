@@ -8,7 +8,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 
-from confluent_kafka import Consumer, KafkaError, Message, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.local_cluster import LocalNode, local_cluster
@@ -22,6 +22,11 @@ RATE_PER_S = 600
 CALM_S = 3.0
 """Before the first restart, and after each."""
 COMMIT_S = 0.05
+COORDINATOR_MOVED = (
+    KafkaError.NOT_COORDINATOR,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+)
 
 
 class Traffic:
@@ -78,7 +83,7 @@ class Traffic:
                 self.read.add(message.value() or b"")
                 if time.perf_counter() > committed_s + COMMIT_S:
                     began_s = time.perf_counter()
-                    consumer.commit(message, asynchronous=False)
+                    _commit(consumer, message)
                     committed_s = time.perf_counter()
                     self.commits_s.append(committed_s - began_s)
             if self._has_sent_all.is_set() and time.perf_counter() > committed_s + PATIENCE_S:
@@ -88,6 +93,18 @@ class Traffic:
     def stop(self) -> None:
         """Send no more."""
         self._is_over.set()
+
+
+def _commit(consumer: Consumer, message: Message) -> None:
+    """Retry while the coordinator moves, as any application must: librdkafka gives up after two retries."""
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            consumer.commit(message, asynchronous=False)
+            return
+        except KafkaException as error:
+            if error.args[0].code() not in COORDINATOR_MOVED or time.monotonic() > deadline:
+                raise
 
 
 def rolling_restart(scale: float) -> Figure:

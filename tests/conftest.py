@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import compileall
 import os
+import signal
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ settings.load_profile("without_deadline")  # an example that takes long on a bus
 
 def pytest_configure(config: pytest.Config) -> None:
     """Compile the sources once. Without that, hundreds of brokers would do it where Python may not write bytecode."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # in a background job, children would ignore Ctrl-C
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():
             if part.is_dir():

@@ -82,6 +82,7 @@ def refused(broker: BrokerProcess) -> str:
 
 def test_one_line_says_version_address_folder_node_and_metrics(broker: BrokerProcess) -> None:
     broker.start()
+    broker.page("/readyz")  # the line is printed right after the ready file is written
     assert broker.log_text() == (
         f"walrusmq {__version__} ready on {broker.bootstrap} "
         f"(data in {broker.data}, node 1, overview on http://{broker.http})\n"

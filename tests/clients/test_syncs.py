@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 import threading
@@ -21,6 +20,7 @@ CONNECTIONS = 32
 REQUESTS_EACH = 50
 BATCH = encode_batch([Record(0, 1_700_000_000_000, None, b"value")])
 STRACE = shutil.which("strace")
+CALLS_COLUMN = 3
 
 pytestmark = pytest.mark.slow
 
@@ -61,9 +61,8 @@ def traced_syncs(broker: BrokerProcess, topic: str, out: Path) -> int:
     produce_on_all_connections(broker.bootstrap, topic)
     tracer.terminate()
     tracer.wait(PATIENCE_S)
-    return sum(
-        int(calls) for calls in re.findall(r"(\d+)(?:\s+\d+)?\s+(?:fdatasync|fsync)$", out.read_text(), re.MULTILINE)
-    )
+    rows = [line.split() for line in out.read_text().splitlines()]
+    return sum(int(row[CALLS_COLUMN]) for row in rows if row[-1] in ("fdatasync", "fsync"))
 
 
 @pytest.mark.skipif(not may_trace(), reason="needs strace, and leave to use it")
