@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import uuid
 from collections.abc import Iterable, Sequence
@@ -46,6 +47,8 @@ logger = logging.getLogger("walrusmq.groups")
 LOAD_AGAIN_S = 0.2
 #: The delay doubles up to this limit.
 LONGEST_LOAD_PAUSE_S = 5.0
+#: How long a commit waits for its group to load. librdkafka retries only twice, then fails the application's call.
+LOAD_WAIT_S = 1.0
 MS_PER_MINUTE = 60_000
 
 
@@ -90,6 +93,7 @@ class GroupCoordinator:
         """Partitions are loaded and forgotten in turn: one that goes and comes back is forgotten first."""
         self._waiting: dict[Deferred, Any] = {}
         self._ahead_ms = 0
+        self._one_loaded = asyncio.Event()
         self.rebalances = 0
         """Completed since the start."""
 
@@ -137,6 +141,15 @@ class GroupCoordinator:
         """
         self._log.check_loaded(group_id)
         return self._groups.get(group_id)
+
+    async def wait_for_load(self, group_id: str) -> None:
+        """Wait briefly if the group is still loading, as it is right after it has moved here."""
+        if not self.is_loading:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOAD_WAIT_S):
+                while self._log.index_of(group_id) in self._log.loading:
+                    await self._one_loaded.wait()
 
     def group_of_members(self, group_id: str) -> Group | None:
         """Look up a group by an id that is valid for members. Raises InvalidGroupId, and the errors of `group`."""
@@ -356,6 +369,8 @@ class GroupCoordinator:
                 self._make(group_id, "")
         if not partition.is_gone:
             self._log.loading.discard(partition.index)
+        self._one_loaded.set()
+        self._one_loaded.clear()
 
     async def _expire(self) -> None:
         while True:

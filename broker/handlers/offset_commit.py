@@ -46,6 +46,7 @@ class _Accepted(NamedTuple):
 @handles(OffsetCommitRequest)
 async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
     """Handle each partition independently. If the member is refused, all of them fail."""
+    await context.node.groups().wait_for_load(request.group_id)
     owner = _owner(request, context)
     response = OffsetCommitResponse()
     accepted: list[_Accepted] = []

@@ -87,6 +87,7 @@ def test_other_requests_are_answered_while_much_is_read(tmp_path: Path) -> None:
 def test_who_asks_meanwhile_is_told_to_come_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         monkeypatch.setattr(coordinator_module, "LOAD_AGAIN_S", 0.01)
+        monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 0.01)
         disk = CrashDisk(tmp_path)
         async with (
             running_node(tmp_path, files=disk, offsets_topic_num_partitions=1) as node,
@@ -104,6 +105,8 @@ def test_who_asks_meanwhile_is_told_to_come_again(tmp_path: Path, monkeypatch: p
                 assert answers == dict.fromkeys(answers, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             assert node.coordinator.is_loading
             disk.heal()
+            monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 60)
+            assert await commit(wire, "patient", 1) == 0, "a commit waits for the load"
             await loaded(node)
             assert await member.heartbeat(wire) == 0
             assert await committed(wire, "simple") == (7, "")
