@@ -58,6 +58,8 @@ class SimulatedNode:
         self.is_up = False
         self.is_stalled = False
         self.starts = 0
+        self.requests_taken: set[object] = set()
+        """Survives crashes: TCP never delivers a duplicate packet to the next process."""
         self.parts: list[Part] = []
         self._events = events
         self._network = network

@@ -105,7 +105,6 @@ class SegmentMember:
         self._proposed: dict[str, asyncio.Future[Any]] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         """Who waits until an entry has been applied."""
-        self._taken: set[tuple[int, tuple[int, int]]] = set()
         self._create_s = 0.0
         parts: Any = SimpleNamespace(propose=self.propose, count_rollover=lambda reason: None)
         store: Any = self.store
@@ -133,8 +132,8 @@ class SegmentMember:
                         answer.set_result(response)
             case Question(source, number, request):
                 # connections don't double what is sent on them
-                if self._is_serving and (source, number) not in self._taken:
-                    self._taken.add((source, number))
+                if self._is_serving and (source, number) not in self.node.requests_taken:
+                    self.node.requests_taken.add((source, number))
                     self.loop.create_task(self._respond(source, number, request))
 
     def tick(self) -> None:
