@@ -9,6 +9,7 @@ import contextlib
 import gc
 import resource
 import sys
+import time
 
 #: More handles than this gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
@@ -24,6 +25,8 @@ FALLBACK_FILE_LIMITS = (65_536, 10_240)
 GARBAGE_THRESHOLDS = (3_000, 1, 0)
 #: The whole heap is scanned only after it has doubled, and has grown by this many objects (about 150 MB).
 FULL_SCAN_GROWTH = 2_000_000
+#: It must also have stayed that large for this long. What a burst of requests allocates goes away by itself.
+FULL_SCAN_AFTER_S = 600.0
 OLDEST_GENERATION = 2
 
 #: glibc's names for what ``mallopt`` sets (malloc.h).
@@ -101,6 +104,7 @@ class _Survivors:
     def __init__(self) -> None:
         self._known = sys.getallocatedblocks()
         self._looks_at_all = False
+        self._large_since_s: float | None = None
 
     def __call__(self, phase: str, info: dict[str, int]) -> None:
         if phase != "stop" or info["generation"] != OLDEST_GENERATION:
@@ -109,7 +113,11 @@ class _Survivors:
         count = sys.getallocatedblocks()  # gc.get_freeze_count() would walk over all objects
         if self._looks_at_all:
             self._known, self._looks_at_all = count, False
-        elif count > self._known + max(self._known, FULL_SCAN_GROWTH):
+        if count <= self._known + max(self._known, FULL_SCAN_GROWTH):
+            self._large_since_s = None
+        elif self._large_since_s is None:
+            self._large_since_s = time.monotonic()
+        elif time.monotonic() - self._large_since_s >= FULL_SCAN_AFTER_S:
             gc.unfreeze()
             self._looks_at_all = True
 

@@ -7,6 +7,8 @@ but `OpenFile.fd` are made on the event loop's thread.
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
 from walrusmq.segments.files import Files
 
 
@@ -110,7 +112,7 @@ class HandlePool:
         """Open files with a pin."""
         self.dropped = 0
         """Pinned files that the pool has released."""
-        self._open: dict[LogFile, OpenFile] = {}
+        self._open: OrderedDict[LogFile, OpenFile] = OrderedDict()
 
     def __len__(self) -> int:
         return len(self._open)
@@ -152,6 +154,5 @@ class HandlePool:
             if not (handle.was_used or handle.is_pinned):
                 break
             handle.was_used = False
-            del self._open[file]
-            self._open[file] = handle
+            self._open.move_to_end(file)
         self.forget(next(iter(self._open)))

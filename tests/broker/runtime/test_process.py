@@ -62,9 +62,10 @@ else:
     assert output_of(code) == "True"
 
 
-def test_full_collections_look_at_what_is_new_and_at_everything_after_much_growth() -> None:
+def test_full_collections_look_at_what_is_new_and_at_everything_after_lasting_growth() -> None:
     code = """
 import gc, weakref
+from walrusmq.broker.runtime import process
 from walrusmq.broker.runtime.process import FULL_SCAN_GROWTH, collect_garbage_quickly
 class Circle:
     def __init__(self): self.me = self
@@ -76,8 +77,10 @@ gc.collect()
 new = len(gc.get_objects())
 del circle
 gc.collect()
-was_left = gone() is not None
 more = [object() for _ in range(FULL_SCAN_GROWTH + 10_000)]
+for _ in range(3): gc.collect()
+was_left = gone() is not None
+process.FULL_SCAN_AFTER_S = 0
 gc.collect()
 gc.collect()
 print(new < 100, was_left, gone() is None, len(gc.get_objects()) < 100)
