@@ -17,9 +17,7 @@ import walrusmq
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 
-os.environ.setdefault(
-    "MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
-)  # short runs need no optimising compiler
+os.environ.setdefault("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")  # cheaper for short runs
 settings.register_profile("without_deadline", deadline=None)
 settings.load_profile("without_deadline")  # an example that takes long on a busy machine is no fault
 
