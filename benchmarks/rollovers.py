@@ -104,7 +104,7 @@ def send_with_librdkafka(bootstrap: str, count: int) -> list[Acknowledged]:
 
 
 def send_with_java(bootstrap: str, count: int) -> list[Acknowledged]:
-    """With Apache Kafka's own client and its defaults. Needs a JDK and Maven, which fetches the client."""
+    """With Apache Kafka's own client. Needs a JDK and Maven, which fetches the client."""
     with tempfile.TemporaryDirectory() as libraries:
         fetch = ["mvn", "-q", "-B", f"-Dkafka.version={KAFKA_CLIENTS}", f"-DoutputDirectory={libraries}"]
         subprocess.run([*fetch, "dependency:copy-dependencies"], cwd=JAVA, check=True)

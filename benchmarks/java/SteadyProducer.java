@@ -16,7 +16,9 @@ final class SteadyProducer {
         long[] times = new long[count];
         long[] offsets = new long[count];
         AtomicReference<Exception> failure = new AtomicReference<>();
-        Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "linger.ms", 0);
+        // With several leader changes a second, the client's growing backoff for metadata pauses its sends, too.
+        Map<String, Object> settings =
+                Map.of("bootstrap.servers", arguments[0], "linger.ms", 0, "retry.backoff.max.ms", 100);
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             producer.send(new ProducerRecord<>(topic, 0, null, "opens the connections")).get();
             long began = System.nanoTime();
