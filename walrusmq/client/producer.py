@@ -23,8 +23,10 @@ from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
 
 MAX_BATCH_BYTES = 1 << 20
-TURN_BYTES = 96 << 10
+TURN_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
+WARM_UP_BYTES = 4 << 20
+"""Once glibc has freed a block this large, it reuses smaller ones. Until then, each batch pays for fresh pages."""
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
@@ -100,6 +102,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             self._started()
             return
         await self._cluster.start()
+        bytes(WARM_UP_BYTES)
         self._sender = Sender(
             self._accumulator,
             self._cluster,
@@ -174,8 +177,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     run.values.append(value)
                     delivery = Delivery()
                     delivery.batch = run.batch
-                    delivery.index = run.next_index
-                    run.next_index += 1
+                    delivery.index = index = run.next_index
+                    run.next_index = index + 1
                     return delivery
             if accumulator.allowance_bytes > 0 and (key is None or isinstance(key, bytes)):
                 return self._accept_bytes(topic, key, value)
