@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
-import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -84,12 +83,10 @@ def test_the_simulator_runs(command: str) -> None:
     assert "virtual" in Terminal(ROOT).run(f"{short} --seeds 1 --processes 1")
 
 
-@pytest.mark.skipif(not shutil.which("chrt"), reason="needs Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 @pytest.mark.parametrize("command", commands("".join(snippets("docs/performance.md"))))
 def test_the_benchmarks_run(command: str, tmp_path: Path) -> None:
     """One short figure each: tests/benchmarks/ covers the others."""
-    if "chrt" in command and subprocess.run(["chrt", "-f", "10", "true"], check=False).returncode:
-        command = command.replace("chrt -f 10", "")  # real-time priority needs privileges
     cpu = min(os.sched_getaffinity(0))
     short = f"--runs 1 --scale 0.02 --only 'end to end' --pin-broker {cpu} --pin-client {cpu} --json {tmp_path}/out"
     assert "end to end" in Terminal(ROOT).run(f"{command.replace('.venv/bin/', '')} {short}")
