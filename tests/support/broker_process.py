@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
 import random
@@ -12,7 +13,7 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,13 +22,23 @@ PATIENCE_S = 30.0
 POLL_S = 0.002
 ADDRESSES = ("listen", "internal_listen", "http_listen")
 #: Below those that systems give to outgoing connections: who is restarted must find its ports free.
-PORTS = range(10_240, 32_768)
+PORTS = range(20_000, 32_768)
 MAX_TRIED_PORTS = 100
+
+
+def _own_ports() -> Iterator[int]:
+    """This worker's share, in order. A stopped broker's port looks free, and must not go to another one."""
+    share = len(PORTS) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    first = share * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % (len(PORTS) - share + 1)
+    return itertools.cycle(PORTS[first + random.randrange(share // 4) : first + share])
+
+
+_PORTS = _own_ports()
 
 
 def free_address() -> str:
     """A loopback address at which nobody listens."""
-    for port in random.sample(PORTS, MAX_TRIED_PORTS):
+    for port in itertools.islice(_PORTS, MAX_TRIED_PORTS):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             return f"127.0.0.1:{port}"
