@@ -30,8 +30,8 @@ from walrusmq.broker.node_metrics import (
 )
 from walrusmq.broker.node_pages import NodePages
 from walrusmq.broker.partitions.cleaner import Cleaner
+from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.found_segments import record_found_segments
-from walrusmq.broker.partitions.gathering import Gathering
 from walrusmq.broker.partitions.hand_overs import HandOvers
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.partitions.emptying import Emptying
+    from walrusmq.broker.partitions.decommission import Decommission
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.settings.node_settings import Settings
 
@@ -84,7 +84,7 @@ STOP_GRACE_S = 1.0
 #: How long a stop waits until rollovers are recorded; the next start finishes the others.
 ROLLOVERS_GRACE_S = 0.4
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
-FAREWELL_S = 0.8
+LEAVE_TIMEOUT_S = 0.8
 #: The limit on /readyz lines of each kind.
 MAX_REASONS = 20
 
@@ -159,13 +159,13 @@ class Node:
             self.me, self.image, self.settings, self.store, self.rollovers, self.turns, self.hand_overs
         )
         self.remote_reads = self.store.shared.elsewhere = RemoteReads(self.cluster.ask)
-        self._gathering = Gathering(self.me, self.settings, self.image, self.turns, lambda: self._copies)
+        self._colocation = Colocation(self.me, self.settings, self.image, self.turns, lambda: self._copies)
         requested_rollovers = RequestedRollovers(
-            self.me, self.image, self.proposer, self.led, self.rollovers, self._gathering, self.cluster.ask
+            self.me, self.image, self.proposer, self.led, self.rollovers, self._colocation, self.cluster.ask
         )
         self.cluster.answer(requested_rollovers.answers)
         self.cluster.answer(lambda: self._pages.own_activity.answers())
-        self._emptying: Emptying | None = None
+        self._decommission: Decommission | None = None
         self._coordinator: GroupCoordinator | None = None
         self.services = Services(
             me=self.me,
@@ -261,7 +261,7 @@ class Node:
             self.me.take(identity)
             await self.cluster.listen()
         await self._open_logs()
-        self._refuse_to_forget()
+        self._refuse_missing_metadata()
         with naming_setting("listen", settings.listen):
             self.listen_address = self.listener.bind(settings.listen.host, settings.listen.port)
         self._opened.push_async_callback(self._stop_listener)
@@ -288,8 +288,8 @@ class Node:
         self._opened.push_async_callback(self._rebalancing.stop)
         self.cleaner.start()
         self._opened.push_async_callback(self.cleaner.stop)
-        self._gathering.start()
-        self._opened.push_async_callback(self._gathering.stop)
+        self._colocation.start()
+        self._opened.push_async_callback(self._colocation.stop)
         self._expire_deadlines()
         self.loop_lag.start()
         self._opened.callback(self.loop_lag.stop)
@@ -332,9 +332,11 @@ class Node:
         self.life.is_stopping = True
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.life.is_killed else STOP_GRACE_S)
         if self.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
-            from walrusmq.broker.partitions.handing_on import hand_on
+            from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
 
-            await hand_on(self.led, self.rollovers, self._gathering, self.store, self.turns, self.clock.now_ms())
+            await move_active_partitions(
+                self.led, self.rollovers, self._colocation, self.store, self.turns, self.clock.now_ms()
+            )
         self.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
@@ -452,25 +454,25 @@ class Node:
         return SegmentCopies(self.image, self.proposer, self.store, self.settings, self.cluster.ask)
 
     def _answers_about_segments(self) -> Mapping[type, Answer]:
-        from walrusmq.broker.partitions.emptying import Emptying
-        from walrusmq.broker.partitions.segments_for_others import SegmentsForOthers
+        from walrusmq.broker.partitions.decommission import Decommission
+        from walrusmq.broker.partitions.peer_requests import PeerRequests
         from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
 
-        emptying = Emptying(self.me, self.image, self.led, self.rollovers, self._copies, self.turns)
-        self._emptying = emptying
-        for_others = SegmentsForOthers(
+        decommission = Decommission(self.me, self.image, self.led, self.rollovers, self._copies, self.turns)
+        self._decommission = decommission
+        peer_requests = PeerRequests(
             self.image,
             self.settings,
             self.store,
             self.led,
             self.cluster.has_applied,
-            lambda: emptying.is_wanted or self.life.is_stopping,
+            lambda: decommission.is_wanted or self.life.is_stopping,
         )
-        return {**for_others.answers(), EmptyNodeRequest: emptying.answer}
+        return {**peer_requests.answers(), EmptyNodeRequest: decommission.answer}
 
-    async def _stop_emptying(self) -> None:
-        if self._emptying is not None:
-            await self._emptying.stop()
+    async def _stop_decommission(self) -> None:
+        if self._decommission is not None:
+            await self._decommission.stop()
 
     async def _end_draining(self) -> None:
         """Clear a drain from before the restart."""
@@ -498,7 +500,7 @@ class Node:
         self._opened.push_async_callback(coordinator.stop)
         return coordinator
 
-    def _refuse_to_forget(self) -> None:
+    def _refuse_missing_metadata(self) -> None:
         """Refuse to start with topics but no metadata, because folders that the image doesn't know are removed."""
         if self.log.is_new and self.store.has_folders:
             raise MetadataMissing(
@@ -512,7 +514,7 @@ class Node:
         self._opened.push_async_callback(self.store.stop)
         self._opened.push_async_callback(self.remote_reads.stop)
         self._opened.push_async_callback(self.hand_overs.finish)
-        self._opened.push_async_callback(self._stop_emptying)
+        self._opened.push_async_callback(self._stop_decommission)
         assert self.internal_address is not None, "the internal listener starts first"
         me = Member(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))
@@ -553,7 +555,7 @@ class Node:
         is_killed = self.life.is_killed
         await self.rollovers.finish(0.0 if is_killed else ROLLOVERS_GRACE_S)
         if not is_killed:
-            await self.cluster.leave(FAREWELL_S)
+            await self.cluster.leave(LEAVE_TIMEOUT_S)
         await self.log.stop()
 
     @property

@@ -91,7 +91,7 @@ class DurableLog:
         indexes = first_indexes(self._files.listdir(self._folder))
         # a log that was started after the snapshot, and has since lost its beginning, has no older entries left
         may_begin = is_installed and indexes and indexes[0] <= after_index
-        if may_begin and not self._goes_on_from(indexes, after_index, after_term):
+        if may_begin and not self._continues_from(indexes, after_index, after_term):
             logger.warning("%s: the log restarts after entry %d, which came in a snapshot", self._folder, after_index)
             self._first_indexes = indexes
             self.restart(after_index, after_term)
@@ -222,7 +222,7 @@ class DurableLog:
                 return
             self._void.pop()
 
-    def _goes_on_from(self, indexes: Sequence[int], index: int, term: int) -> bool:
+    def _continues_from(self, indexes: Sequence[int], index: int, term: int) -> bool:
         """Whether the log has the entry of this index and term, or begins right after it."""
         following = None
         for first_index in reversed(indexes):

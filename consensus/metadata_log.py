@@ -38,8 +38,8 @@ from walrusmq.consensus.raft.configuration import Change, Configuration, Member
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted, UnsoundMessage
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
-from walrusmq.consensus.raft.soundness import fault_in
 from walrusmq.consensus.raft.types import NOBODY, Message, Role, Snapshot
+from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
 
@@ -348,7 +348,7 @@ class MetadataLog:
             if now_s >= self._next_expiry_s:
                 self._next_expiry_s = now_s + EXPIRY_EVERY_S
                 self._proposals.expire(now_s)
-            self._keep_short()
+            self._snapshot_if_due()
             self._persist(now_s)
             if self.core.leader not in (NOBODY, self.core.node_id):
                 self._has_successor.set()
@@ -497,7 +497,7 @@ class MetadataLog:
         if self._on_failure is not None:
             self._on_failure(error)
 
-    def _keep_short(self) -> None:
+    def _snapshot_if_due(self) -> None:
         """Start a snapshot if one is due."""
         log = self._storage.log
         is_due = self.applied_index >= self._snapshot_due_index and log.written_bytes >= self._snapshot_due_bytes

@@ -105,7 +105,7 @@ class Proposals:
             self._undecided[index] = undecided
         elif index in self._outcomes:
             known = self._outcomes[index]
-            _tell(undecided, known.term, known.result, known.refusal)
+            _resolve(undecided, known.term, known.result, known.refusal)
         else:
             fail(answer, ProposalUncertain("the log has moved past the command's index: its outcome is unknown"))
 
@@ -125,7 +125,7 @@ class Proposals:
         self._decided_index = index
         undecided = self._undecided.pop(index, None)
         while undecided is not None:
-            _tell(undecided, term, result, refusal)
+            _resolve(undecided, term, result, refusal)
             undecided = undecided.other
         if self._remembering:
             self._outcomes[index] = _Outcome(term, result, refusal)
@@ -162,7 +162,7 @@ class Proposals:
                 self._undecided[index] = kept
 
 
-def _tell(undecided: _Undecided, term: int, result: Any, refusal: KafkaError | None) -> None:
+def _resolve(undecided: _Undecided, term: int, result: Any, refusal: KafkaError | None) -> None:
     answer = undecided.answer
     if answer.done():
         return

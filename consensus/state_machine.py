@@ -71,7 +71,7 @@ class StateMachine:
             if self._steps is None:
                 self._begin(self._to_apply.popleft())
             else:
-                self._go_on(self._steps, until_s)
+                self._resume(self._steps, until_s)
             if self._monotonic() >= until_s:
                 return
 
@@ -103,7 +103,7 @@ class StateMachine:
         else:
             done(outcome, None)
 
-    def _go_on(self, steps: Generator[None, None, Any], until_s: float) -> None:
+    def _resume(self, steps: Generator[None, None, Any], until_s: float) -> None:
         result, refusal = None, None
         try:
             while self._monotonic() < until_s:

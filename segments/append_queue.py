@@ -172,10 +172,10 @@ class AppendQueue:
         handed_over = []
         for each in waiting:
             if each.is_withdrawn:
-                self._tell(line, each, RequestTimedOut(f"the batch waited too long for {partition}"))
+                self._report(line, each, RequestTimedOut(f"the batch waited too long for {partition}"))
             else:
-                self._count_off(line, each)
-                handed_over.append(HandedOver(each.batch, each.sender, partial(_tell, partition, each)))
+                self._release(line, each)
+                handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each)))
         return handed_over
 
     def refuse(self, partition: Partition, why: str) -> None:
@@ -203,7 +203,7 @@ class AppendQueue:
         if partition in self._lines or not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
             return False
         config = partition.config
-        partition.takes_directly = not config.looks_inside
+        partition.takes_directly = not config.inspects_records
         return partition.takes_directly or not needs_preparation(batch, config)
 
     def _wait(
@@ -275,7 +275,7 @@ class AppendQueue:
             waiting.batch = outcome
             line.ready.append(waiting)
         else:
-            self._tell(line, waiting, self._not_unpacked(line.partition, waiting.batch, outcome))
+            self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, outcome))
         self._unpack(line, sender)
 
     def _not_unpacked(self, partition: Partition, batch: memoryview, error: BaseException) -> KafkaError:
@@ -292,9 +292,9 @@ class AppendQueue:
             self._due.append(line)
         if not self._is_scheduled:
             self._is_scheduled = True
-            asyncio.get_running_loop().call_soon(self._go_on)
+            asyncio.get_running_loop().call_soon(self._drain)
 
-    def _go_on(self) -> None:
+    def _drain(self) -> None:
         """Append ready batches, one partition after another, until it is time to yield."""
         ends_s = perf_counter() + MAX_TURN_S
         while self._due and perf_counter() < ends_s:
@@ -324,7 +324,7 @@ class AppendQueue:
                 waiting.is_refused = True
                 self._add(line, waiting)
             else:
-                self._tell(line, waiting, outcome)
+                self._report(line, waiting, outcome)
         if not (line.waiting_batches or line.refusal):
             self._lines.pop(partition, None)
 
@@ -367,15 +367,15 @@ class AppendQueue:
         if isinstance(outcome, SegmentStopped):
             line.ready.appendleft(waiting)
         else:
-            self._tell(line, waiting, outcome)
+            self._report(line, waiting, outcome)
         self._soon(line)
 
-    def _tell(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
+    def _report(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
         """Dequeue a batch, and report its outcome."""
-        self._count_off(line, waiting)
-        _tell(line.partition, waiting, outcome)
+        self._release(line, waiting)
+        _report(line.partition, waiting, outcome)
 
-    def _count_off(self, line: _Line, waiting: Waiting) -> None:
+    def _release(self, line: _Line, waiting: Waiting) -> None:
         line.waiting_bytes -= waiting.size
         line.waiting_batches -= 1
         self.waiting_bytes -= waiting.size
@@ -387,7 +387,7 @@ class AppendQueue:
             self._settled.set_result(None)
 
 
-def _tell(partition: Partition, waiting: Waiting, outcome: Appended | KafkaError) -> None:
+def _report(partition: Partition, waiting: Waiting, outcome: Appended | KafkaError) -> None:
     """Report a batch's outcome. A failing callback doesn't affect other batches."""
     try:
         waiting.done(outcome)

@@ -90,7 +90,7 @@ class LogConfig:
         return self.rotates and self.compaction is None and not self.is_reserved
 
     @property
-    def looks_inside(self) -> bool:
+    def inspects_records(self) -> bool:
         """Whether an append may need more than a look at a batch's header."""
         return self.codec is not None or self.needs_keys or self.is_reserved
 

@@ -15,7 +15,7 @@ from walrusmq.segments.background import Pace
 from walrusmq.segments.facts import NO_TIMESTAMP
 from walrusmq.segments.log_config import LogConfig, TimestampType
 
-MAX_TOLD_FAULTS = 100
+MAX_REPORTED_FAULTS = 100
 """How many refused records a response lists. It also gives the total."""
 NO_KEY = "no key, which a compacted topic needs"
 
@@ -26,7 +26,7 @@ class RecordsRefused(KafkaError):
     def __init__(self, text: str, faults: dict[int, str]) -> None:
         super().__init__(text)
         self.faults = faults
-        """What is wrong with a record, by its place in the batch: the first MAX_TOLD_FAULTS of them."""
+        """What is wrong with a record, by its place in the batch: the first MAX_REPORTED_FAULTS of them."""
 
 
 class RecordsWithoutKey(RecordsRefused, InvalidRecord):
@@ -53,7 +53,7 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     """
     _check_size(batch, config)
     header = check_batch(batch)
-    records, latest = _look_through(batch, config, now_ms)
+    records, latest = _validate_records(batch, config, now_ms)
     if config.codec is None or config.codec == header.codec:
         if latest != header.max_timestamp:
             set_max_timestamp(batch, latest)
@@ -64,7 +64,7 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     return batch
 
 
-def _look_through(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
+def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
     """The records of a batch that was checked, unpacked, and their largest timestamp. Raises as `prepared`.
 
     Bytes that can't be unpacked also raise InvalidRecord, because clients would pointlessly retry CorruptMessage.
@@ -90,7 +90,7 @@ def _look_through(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[by
         if needs_keys and key_bytes < 0:
             without_key += 1
             fault = NO_KEY
-        if fault is not None and len(faults) < MAX_TOLD_FAULTS:
+        if fault is not None and len(faults) < MAX_REPORTED_FAULTS:
             faults[index] = fault
     if late:
         raise RecordsOutOfTime(f"{late} records have timestamps out of range", faults)

@@ -76,7 +76,7 @@ class SlowWrites:
         self._files = files
         self._counters = counters
         self._partitions = partitions
-        self._under_way: dict[Partition, asyncio.Future[None]] = {}
+        self._in_flight: dict[Partition, asyncio.Future[None]] = {}
         self._executor: ThreadPoolExecutor | None = None
         self._is_slow = False
         self._last_slow_s = 0.0
@@ -123,7 +123,7 @@ class SlowWrites:
         assert handle is not None
         handle.pin()
         loop = asyncio.get_running_loop()
-        self._under_way[partition] = loop.create_future()
+        self._in_flight[partition] = loop.create_future()
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
 
@@ -134,8 +134,8 @@ class SlowWrites:
 
     async def settle(self, partition: Partition) -> None:
         """Return once no write of the partition is under way."""
-        if partition in self._under_way:
-            await self._under_way[partition]
+        if partition in self._in_flight:
+            await self._in_flight[partition]
 
     def stop(self) -> None:
         """End the thread. No write may be under way."""
@@ -160,7 +160,7 @@ class SlowWrites:
         write.future = None  # its callback refers to the write, and that cycle would keep the batch in memory
         if not write.was_taken:
             partition.log.has_leftover = True
-        self._under_way.pop(partition).set_result(None)
+        self._in_flight.pop(partition).set_result(None)
         done(outcome)
 
 

@@ -25,8 +25,8 @@ PROMOTE_WITHIN_ENTRIES = 100
 """A learner this close to the end of the log has caught up. A lagging voter would slow down the others."""
 VOTER_LOST_S = 600.0
 """A voter is replaced after being silent this long. A restart or a network repair takes less."""
-LOOK_AT_VOTERS_S = 0.05
-CHANGE_AGAIN_S = 0.1
+VOTER_CHECK_S = 0.05
+CHANGE_RETRY_S = 0.1
 CHANGE_TRIES = 20
 """A membership change waits for the previous one."""
 MAX_HANDED_OUT = 1024
@@ -50,7 +50,7 @@ class Admission:
         """Cancel all tasks."""
         await self._tasks.end()
 
-    async def take_in(self, request: JoinClusterRequest) -> JoinClusterResponse:
+    async def admit(self, request: JoinClusterRequest) -> JoinClusterResponse:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
         if not log.core.may_serve:
@@ -158,7 +158,7 @@ class Admission:
                 return
             except ChangeRefused as error:
                 refusal = error
-            await asyncio.sleep(CHANGE_AGAIN_S)
+            await asyncio.sleep(CHANGE_RETRY_S)
         raise refusal
 
     def _answer_join(self, code: ErrorCode, message: str | None, node_id: int = -1) -> JoinClusterResponse:
@@ -179,7 +179,7 @@ class Admission:
         core = self._proposer.log.core
         if self._is_changing or now_s < self._next_look_s or core.configuration_index > core.commit:
             return
-        self._next_look_s = now_s + LOOK_AT_VOTERS_S
+        self._next_look_s = now_s + VOTER_CHECK_S
         members, leadership = core.configuration, core.leadership
         assert leadership is not None, "only the leader changes the members"
         quiet_s = {each.node_id: now_s - leadership.heard_s(each.node_id) for each in members.members}

@@ -22,8 +22,8 @@ from walrusmq.consensus.transport.counters import TransportCounters
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer
-    from walrusmq.broker.cluster.node_facts import Described
-    from walrusmq.broker.cluster.others import Others
+    from walrusmq.broker.cluster.multi_node import MultiNode
+    from walrusmq.broker.cluster.node_status import Described
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
@@ -65,23 +65,23 @@ class Cluster:
         self._expelled = expelled
         self._live_until = live_until
         self._answers: list[Callable[[], Mapping[type, Answer]]] = []
-        self._door: socket.socket | None = None
-        self._others: Others | None = None
-        self._meeting: asyncio.Task[Others] | None = None
+        self._socket: socket.socket | None = None
+        self._multi_node: MultiNode | None = None
+        self._loading: asyncio.Task[MultiNode] | None = None
         self._has_log = False
 
     def answer(self, load: Callable[[], Mapping[type, Answer]]) -> None:
         """Register handlers for peer requests. ``load`` returns them when the first peer appears."""
-        assert self._others is None, "handlers are registered before the first request"
+        assert self._multi_node is None, "handlers are registered before the first request"
         self._answers.append(load)
 
     async def listen(self) -> None:
         """Listen for other nodes, before the metadata log is open. Raises OSError, SecretNeeded."""
         if self._me.has_joined:
-            await self._meet()
+            await self._ensure_multi_node()
         else:
-            self._door = self._open_door()
-            host, port = self._door.getsockname()[:2]
+            self._socket = self._bind()
+            host, port = self._socket.getsockname()[:2]
             self.internal_address = host, port
 
     async def join(self) -> Identity:
@@ -90,8 +90,8 @@ class Cluster:
         Waits until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
         """
         assert self._settings.join is not None, "a folder without an identity must join a cluster"
-        others = await self._meet()
-        joined = await others.peers.join(self._settings.node_id, self._settings.join)
+        multi_node = await self._ensure_multi_node()
+        joined = await multi_node.peers.join(self._settings.node_id, self._settings.join)
         return Identity(joined.node_id, joined.cluster_id, has_joined=True)
 
     async def find_members(self) -> None:
@@ -102,24 +102,24 @@ class Cluster:
         join, folder = self._settings.join, self._settings.data_dir
         log = self._proposer.log
         self._has_log = True
-        if self._others is None and log.is_alone:
+        if self._multi_node is None and log.is_alone:
             if join:
                 raise OwnCluster(
                     f"{folder} belongs to a node that founded a cluster of its own, {self._me.cluster_id}: to join "
                     "another one, start with an empty data.dir; to keep this one, leave join out"
                 )
-            assert self._door is not None, "it listens first"
-            asyncio.get_running_loop().add_reader(self._door.fileno(), self._knocked)
+            assert self._socket is not None, "it listens first"
+            asyncio.get_running_loop().add_reader(self._socket.fileno(), self._first_peer_connected)
             return
-        if self._others is None:
-            await self._meet()
+        if self._multi_node is None:
+            await self._ensure_multi_node()
             return
-        others = self._others
-        if not log.core.configuration.members and not others.peers.has_met:
+        multi_node = self._multi_node
+        if not log.core.configuration.members and not multi_node.peers.has_met:
             if not join:
                 raise MembersUnknown(f"{folder} belongs to a node that knows no other member yet: set join")
-            await others.peers.meet_again(join)
-        others.start()
+            await multi_node.peers.rediscover(join)
+        multi_node.start()
 
     async def register(self, listen_address: HostPort) -> None:
         """Register this incarnation and its client address. Waits for a controller.
@@ -128,8 +128,8 @@ class Cluster:
         """
         self.registration.listen_address = listen_address
         await self.registration.register()
-        if self._others is not None:
-            await self._others.votes_are_given()
+        if self._multi_node is not None:
+            await self._multi_node.wait_for_promotion()
 
     async def leave(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""
@@ -138,13 +138,13 @@ class Cluster:
     async def stop(self) -> None:
         """Close everything."""
         await self.registration.stop()
-        if self._meeting is not None:
-            await asyncio.wait([self._meeting])
-        if self._others is not None:
-            await self._others.stop()
-        self._close_door()
+        if self._loading is not None:
+            await asyncio.wait([self._loading])
+        if self._multi_node is not None:
+            await self._multi_node.stop()
+        self._close_socket()
 
-    def _open_door(self) -> socket.socket:
+    def _bind(self) -> socket.socket:
         listen = self._settings.internal_listen
         if self._settings.cluster_secret is None and not is_loopback(listen.host):
             from walrusmq.consensus.transport.errors import SecretNeeded
@@ -166,108 +166,110 @@ class Cluster:
             raise
         return door
 
-    def _close_door(self) -> None:
-        if self._door is not None:
-            asyncio.get_running_loop().remove_reader(self._door.fileno())
-            self._door.close()
-            self._door = None
+    def _close_socket(self) -> None:
+        if self._socket is not None:
+            asyncio.get_running_loop().remove_reader(self._socket.fileno())
+            self._socket.close()
+            self._socket = None
 
-    def _knocked(self) -> None:
+    def _first_peer_connected(self) -> None:
         """Handle the first peer. Its connection waits in the listen backlog until the transport is loaded."""
-        assert self._door is not None, "it listens first"
-        asyncio.get_running_loop().remove_reader(self._door.fileno())
-        self._begin_to_meet().add_done_callback(_log_failure)
+        assert self._socket is not None, "it listens first"
+        asyncio.get_running_loop().remove_reader(self._socket.fileno())
+        self._start_loading().add_done_callback(_log_failure)
 
-    def _begin_to_meet(self) -> asyncio.Task[Others]:
-        if self._meeting is None:
-            self._meeting = asyncio.get_running_loop().create_task(self._load_others(), name="meeting other nodes")
-        return self._meeting
+    def _start_loading(self) -> asyncio.Task[MultiNode]:
+        if self._loading is None:
+            self._loading = asyncio.get_running_loop().create_task(
+                self._load_multi_node(), name="loading the multi-node components"
+            )
+        return self._loading
 
-    async def _meet(self) -> Others:
+    async def _ensure_multi_node(self) -> MultiNode:
         """Load the multi-node components on first use. Raises OSError, SecretNeeded."""
-        return await asyncio.shield(self._begin_to_meet())
+        return await asyncio.shield(self._start_loading())
 
-    async def _load_others(self) -> Others:
-        from walrusmq.broker.cluster.others import Others
+    async def _load_multi_node(self) -> MultiNode:
+        from walrusmq.broker.cluster.multi_node import MultiNode
 
-        others = Others(
+        multi_node = MultiNode(
             me=self._me, settings=self._settings, clock=self._clock, image=self._image, proposer=self._proposer,
             life=self._life, registration=self.registration, counters=self._counters, holdings=self._holdings,
             withdraw=self._withdraw, expelled=self._expelled, live_until=self._live_until,
         )  # fmt: skip
         for load in self._answers:
-            others.answers.add(load())
-        door, self._door = self._door, None
+            multi_node.answers.add(load())
+        door, self._socket = self._socket, None
         if door is not None:
             asyncio.get_running_loop().remove_reader(door.fileno())
-        self._others = others
-        self.internal_address = await others.listen(door)
+        self._multi_node = multi_node
+        self.internal_address = await multi_node.listen(door)
         if self._has_log:
-            others.start()
-        return others
+            multi_node.start()
+        return multi_node
 
     def _reached_at(self, listen: HostPort) -> HostPort:
         """Translate a listen address into one that other machines can reach."""
-        return listen if self._others is None else self._others.peers.reached_at(listen)
+        return listen if self._multi_node is None else self._multi_node.peers.reached_at(listen)
 
     async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to another node. Raises NotSent, OutcomeUnknown."""
-        if self._others is None:
+        if self._multi_node is None:
             from walrusmq.consensus.transport.errors import PeerUnreachable
 
             raise PeerUnreachable(f"there is no connection to node {node_id}: this one is alone")
-        return await self._others.ask(node_id, request, timeout_ms)
+        return await self._multi_node.ask(node_id, request, timeout_ms)
 
     async def others_have_applied(self) -> None:
         """Wait for the other live nodes to catch up, so that a client sees its change on any of them.
 
         This waits for a fraction of a second at most.
         """
-        if self._others is not None:
-            await self._others.have_applied()
+        if self._multi_node is not None:
+            await self._multi_node.have_applied()
 
     async def has_applied(self, index: int) -> None:
         """Return once this node has applied that entry of the metadata log, or lags by more than half a second."""
-        if self._others is not None:
-            await self._others.applied_here.reached(index)
+        if self._multi_node is not None:
+            await self._multi_node.applied_here.reached(index)
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
-        return await (await self._meet()).facts.describe_nodes(address_of)
+        return await (await self._ensure_multi_node()).facts.describe_nodes(address_of)
 
     async def describe_members(self) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
-        return await (await self._meet()).facts.describe_members()
+        return await (await self._ensure_multi_node()).facts.describe_members()
 
     async def remove_node(self, node_id: int) -> Outcome:
         """Remove a node permanently, and wait until it is gone."""
-        return await (await self._meet()).removal.remove_node(node_id)
+        return await (await self._ensure_multi_node()).removal.remove_node(node_id)
 
     def on_turn(self, now_s: float) -> None:
         """Called when the metadata log advances."""
-        if self._others is not None:
-            self._others.on_turn(now_s)
+        if self._multi_node is not None:
+            self._multi_node.on_turn(now_s)
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""
-        if self._others is not None:
-            self._others.image_replaced()
+        if self._multi_node is not None:
+            self._multi_node.image_replaced()
 
     def send(self, node_id: int, message: Message) -> None:
         """Send a Raft message. It may be lost."""
-        if self._others is not None:
-            self._others.peers.send(node_id, message)
+        if self._multi_node is not None:
+            self._multi_node.peers.send(node_id, message)
 
     async def forward(self, node_id: int, command: bytes, timeout_s: float) -> tuple[int, int]:
         """Forward a command to the leader, and return its position in the log.
 
         Raises NotLeader, ProposalUncertain, ProposalRefused.
         """
-        if self._others is None:
+        if self._multi_node is None:
             raise NotLeader(NOBODY)
-        return await self._others.peers.forward(node_id, command, timeout_s)
+        return await self._multi_node.peers.forward(node_id, command, timeout_s)
 
 
-def _log_failure(meeting: asyncio.Task[Others]) -> None:
-    if not meeting.cancelled() and (error := meeting.exception()) is not None:
+def _log_failure(loading: asyncio.Task[MultiNode]) -> None:
+    if not loading.cancelled() and (error := loading.exception()) is not None:
         logger.error("other nodes can't connect until this one is restarted: %s", error, exc_info=error)

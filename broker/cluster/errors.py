@@ -25,7 +25,7 @@ class LastVoter(KafkaError):
     code = ErrorCode.POLICY_VIOLATION
 
 
-class HandingOn(KafkaError):
+class DecommissionInProgress(KafkaError):
     """The node is handing over its data. Once that is done, the next removal request succeeds."""
 
     code = ErrorCode.REASSIGNMENT_IN_PROGRESS

@@ -129,7 +129,9 @@ class StoppedMember:
                 f"{len(left)} of {len(voters)} voters are left ({', '.join(map(str, sorted(left)))}): a majority. "
                 "Start them, and the cluster recovers by itself"
             )
-        stranded = Counter(topic.name for topic, _, partition in self._image.partitions() if _is_hurt(partition, lost))
+        stranded = Counter(
+            topic.name for topic, _, partition in self._image.partitions() if _loses_segments(partition, lost)
+        )
         return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)
 
     def recover(self, loss: Loss) -> None:
@@ -142,16 +144,16 @@ class StoppedMember:
         ]
         first = self.last_index + 1
         entries = [Entry(first, term, encode_configuration(Configuration(tuple(members))), KIND_CONFIGURATION)]
-        for command in self._farewells(loss.lost):
+        for command in self._removal_commands(loss.lost):
             index = first + len(entries)
             self._image.apply(index, command)
             entries.append(Entry(index, term, encode_command(command, self._image.feature_level)))
         self._storage.persist(HardState(term, self.node_id), None, entries, self.last_term)
 
-    def _farewells(self, lost: Collection[int]) -> Iterator[Command]:
+    def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
         for topic, index, partition in list(self._image.partitions()):
-            if not _is_hurt(partition, lost):
+            if not _loses_segments(partition, lost):
                 continue
             if _are_all(partition.open.members, lost):
                 yield self._begin_anew(topic.id, index, partition)
@@ -185,7 +187,7 @@ class StoppedMember:
         )
 
 
-def _is_hurt(partition: PartitionImage, lost: Collection[int]) -> bool:
+def _loses_segments(partition: PartitionImage, lost: Collection[int]) -> bool:
     """Whether any of its segments exist only on lost nodes."""
     holders = [partition.open.members, *(segment.members for segment in partition.sealed)]
     return any(_are_all(members, lost) for members in holders)

@@ -27,7 +27,7 @@ from walrusmq.broker.runtime.sockets import HostPort
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.address import Address
-from walrusmq.consensus.transport.errors import SecretNeeded, TransportError, VersionsDoNotMeet, WrongSecret
+from walrusmq.consensus.transport.errors import NoCommonVersion, SecretNeeded, TransportError, WrongSecret
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 
@@ -36,16 +36,16 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.cluster")
 
-LOOK_EVERY_S = 0.5
-LEADERLESS_LOOKS = 3
+CHECK_EVERY_S = 0.5
+LEADERLESS_CHECKS = 3
 """How many checks must find no leader before the others are asked. An election takes less time."""
-MAX_LOOKS_BETWEEN = 10
+MAX_CHECKS_BETWEEN = 10
 """While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
 MAX_ASKED = 64
 """The limit on addresses per attempt: the members, those in ``join``, and those that they refer to."""
-ASK_AGAIN_S = 0.2
-MAX_ASK_AGAIN_S = 2.0
-TELL_AFTER_S = 1.0
+RETRY_S = 0.2
+MAX_RETRY_S = 2.0
+WARN_AFTER_S = 1.0
 """Shorter problems aren't logged, because nodes that start together take a moment to find each other."""
 FINAL = (
     ErrorCode.INCONSISTENT_CLUSTER_ID,
@@ -53,7 +53,7 @@ FINAL = (
     ErrorCode.BROKER_ID_NOT_REGISTERED,
     ErrorCode.UNSUPPORTED_VERSION,
 )
-FINAL_HELLOS = (WrongSecret, SecretNeeded, VersionsDoNotMeet)
+FINAL_HELLOS = (WrongSecret, SecretNeeded, NoCommonVersion)
 
 
 class Joined(NamedTuple):
@@ -81,7 +81,7 @@ class Joining:
     async def join(self) -> Joined:
         """Join, however long that takes. Raises JoinRefused."""
         told: dict[Address, str] = {}
-        wait_s = ASK_AGAIN_S
+        wait_s = RETRY_S
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while True:
@@ -92,11 +92,11 @@ class Joining:
                     raise JoinRefused(f"{seed}: {error}") from error
                 if joined is not None:
                     return joined
-                if problem != told.get(seed) and loop.time() - began_s >= TELL_AFTER_S:
+                if problem != told.get(seed) and loop.time() - began_s >= WARN_AFTER_S:
                     logger.warning("can't join the cluster yet, retrying (setting join): %s", problem)
                     told[seed] = problem
             await asyncio.sleep(wait_s)
-            wait_s = min(2 * wait_s, MAX_ASK_AGAIN_S)
+            wait_s = min(2 * wait_s, MAX_RETRY_S)
 
     async def _ask(self, address: Address) -> tuple[Joined | None, str]:
         """Ask one member, then the controller that it names. Returns the outcome, or why there is none yet."""
@@ -140,12 +140,12 @@ class Membership:
     def __init__(
         self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, transport: Transport, *,
         request: Callable[[], JoinClusterRequest],
-        take_in: Callable[[JoinClusterRequest], Awaitable[JoinClusterResponse]],
+        admit: Callable[[JoinClusterRequest], Awaitable[JoinClusterResponse]],
         introduce: Callable[[dict[int, Address]], None],
         withdraw: Callable[[], None],
         expelled: Callable[[], None],
     ) -> None:  # fmt: skip
-        """``request`` is this node's own join request. ``take_in`` handles it locally.
+        """``request`` is this node's own join request. ``admit`` handles it locally.
 
         ``introduce`` receives the controller's member list, which may be ahead of the local log. ``withdraw`` is called
         when the log says that the node was removed, ``expelled`` when a controller does: the node may then exit.
@@ -156,7 +156,7 @@ class Membership:
         self._proposer = proposer
         self._transport = transport
         self._request = request
-        self._take_in = take_in
+        self._admit = admit
         self._introduce = introduce
         self._withdraw = withdraw
         self._expelled = expelled
@@ -182,17 +182,17 @@ class Membership:
         """Run until a controller says that this node isn't a member."""
         leaderless, wait = 0, 1
         for look in count(1):
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(CHECK_EVERY_S)
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1
-                if look % MAX_LOOKS_BETWEEN == 0:
+                if look % MAX_CHECKS_BETWEEN == 0:
                     await self._greet_seeds()
-            is_due = leaderless >= LEADERLESS_LOOKS and (leaderless - LEADERLESS_LOOKS) % wait == 0
+            is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
             has_moved = not leaderless and not self._proposer.log.is_alone and self.is_elsewhere
             if not (self.is_removed or is_due or has_moved):
                 continue
-            wait = min(wait + 1, MAX_LOOKS_BETWEEN)
+            wait = min(wait + 1, MAX_CHECKS_BETWEEN)
             if await self._is_no_member():
                 self._expelled()
                 return
@@ -238,6 +238,6 @@ class Membership:
     async def _ask(self, address: Address | None) -> JoinClusterResponse:
         """Send the request to an address. Without one, handle it locally: this node may be the controller."""
         if address is None:
-            return await self._take_in(self._request())
+            return await self._admit(self._request())
         response: JoinClusterResponse = await self._transport.ask(address, self._request(), CALL_TIMEOUT_MS)
         return response

@@ -39,7 +39,7 @@ from walrusmq.protocol.messages.internal.relay import RelayRequest
 logger = logging.getLogger("walrusmq.cluster")
 
 START_ID_BYTES = 16
-MAX_STRANGERS_TOLD = 64
+MAX_STRANGERS_LOGGED = 64
 """The maximum number of non-members that get a log line."""
 
 
@@ -90,7 +90,7 @@ class Peers:
         with naming_setting("internal.listen", self._settings.internal_listen):
             bound = await self.transport.start(listening)
         self._bound = bound.host, bound.port
-        self._say_where()
+        self._advertise()
         return self._bound
 
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
@@ -100,7 +100,7 @@ class Peers:
         self._introduced = joined.members
         return joined
 
-    async def meet_again(self, seeds: Sequence[HostPort]) -> None:
+    async def rediscover(self, seeds: Sequence[HostPort]) -> None:
         """Ask where the others are, for a member whose log doesn't say so yet. Raises JoinRefused."""
         self._introduced = (await self._ask_to_join(self._me.node_id, self._me.cluster_id, seeds)).members
 
@@ -108,7 +108,7 @@ class Peers:
         async def request_for(seed: HostPort) -> JoinClusterRequest:
             # This node finds its own address from the route to a seed. A container's name resolves only once it runs.
             if is_wildcard(self._bound) and not is_wildcard(await asyncio.to_thread(reachable, self._bound, seed)):
-                self.look_around([seed])
+                self.find_own_address([seed])
             return self._join_request(node_id, cluster_id)
 
         return await Joining(self.transport, request_for, seeds).join()
@@ -144,7 +144,7 @@ class Peers:
             self._members = members
             known = {member.node_id: Address(member.host, member.port) for member in members.members}
             self.transport.set_peers(self._introduced | known)
-            self.look_around([each for node_id, each in known.items() if node_id != self._me.node_id])
+            self.find_own_address([each for node_id, each in known.items() if node_id != self._me.node_id])
 
     def _is_member(self, node_id: int) -> bool:
         """Whether the node belongs to the cluster, according to the log or a controller."""
@@ -154,14 +154,14 @@ class Peers:
         """Translate a listen address into a reachable one. A wildcard becomes the address that routes to the peers."""
         return reachable(listen, self._towards)
 
-    def look_around(self, others: Sequence[HostPort]) -> None:
+    def find_own_address(self, others: Sequence[HostPort]) -> None:
         """If this node listens on all interfaces, find the address that routes to these peers."""
         before, self._towards = self._towards, farthest(others) or self._towards
-        self._say_where()
+        self._advertise()
         if self._towards != before:
             self._when_moved()
 
-    def _say_where(self) -> None:
+    def _advertise(self) -> None:
         host, port = self.reached_at(self._bound)
         if not is_wildcard((host, port)):
             self.transport.is_reached_at(Address(host, port))
@@ -193,7 +193,7 @@ class Peers:
         """Log an ignored node once, up to a limit. A removed node finds out by asking."""
         if node_id in self._image.removed_nodes or node_id in self._strangers:
             return
-        if len(self._strangers) < MAX_STRANGERS_TOLD:
+        if len(self._strangers) < MAX_STRANGERS_LOGGED:
             self._strangers.add(node_id)
             logger.warning("ignoring what node %d sends about the metadata log: %s", node_id, why)
 

@@ -29,7 +29,7 @@ CLIENT_LISTENER = "CLIENT"
 """The one client listener's name. Clients never see it; nodes match each other's addresses by it."""
 NETWORK_ADDRESS = "NETWORK"
 """The name under which a node that advertises another address also registers where it is on the network."""
-REGISTER_AGAIN_S = 0.2
+REGISTER_RETRY_S = 0.2
 """The delay before a failed registration is retried."""
 
 
@@ -74,7 +74,7 @@ class Registration:
                 if str(error) != told:
                     told = str(error)
                     logger.warning("this node isn't registered yet, retrying: %s", told)
-                await asyncio.sleep(REGISTER_AGAIN_S)
+                await asyncio.sleep(REGISTER_RETRY_S)
             else:
                 self._known_at = addresses
                 self.session.registered(self._me.incarnation, asked_s)

@@ -27,7 +27,7 @@ logger = logging.getLogger("walrusmq.cluster")
 
 CALL_TIMEOUT_MS = 2_000
 """How long a node waits for another's answer before it tries again, or elsewhere."""
-MAX_MESSAGES_UNDER_WAY = 64
+MAX_MESSAGES_IN_FLIGHT = 64
 """The limit on Raft messages being relayed. More are dropped, and Raft resends what it needs."""
 
 Serve = Callable[[Any, Peer], Awaitable[Any]]
@@ -43,7 +43,7 @@ class Relays:
         self._received = received
         self._relay_to: dict[int, int] = {}
         self._tasks = Tasks(logger)
-        self._messages_under_way = 0
+        self._messages_in_flight = 0
 
     async def stop(self) -> None:
         """Cancel all tasks."""
@@ -60,8 +60,8 @@ class Relays:
         is_reached = self._transport.is_up(node_id) or purpose_of(message) is not Purpose.CONTROL
         if is_reached or not self._others(node_id):
             self._transport.send(node_id, message)
-        elif self._messages_under_way < MAX_MESSAGES_UNDER_WAY:
-            self._messages_under_way += 1
+        elif self._messages_in_flight < MAX_MESSAGES_IN_FLIGHT:
+            self._messages_in_flight += 1
             self._tasks.run(self._send(node_id, message), f"relaying to node {node_id}")
 
     async def _send(self, node_id: int, message: Message) -> None:
@@ -70,7 +70,7 @@ class Relays:
         except TransportError as error:
             logger.debug("a Raft message to node %d couldn't be relayed: %s", node_id, error)
         finally:
-            self._messages_under_way -= 1
+            self._messages_in_flight -= 1
 
     def _others(self, node_id: int) -> list[int]:
         return [each for each in self._transport.peers_up if each != node_id]

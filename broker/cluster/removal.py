@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Coroutine, Set
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.broker.cluster.errors import HandingOn, LastVoter, NoMajorityLeft, RemovedFromCluster
+from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
@@ -39,10 +39,10 @@ logger = logging.getLogger("walrusmq.cluster")
 
 REMOVE_TIMEOUT_S = 15.0
 """Longer than several elections, and shorter than clients wait for an answer (30 s)."""
-LOOK_AGAIN_S = 0.05
+POLL_S = 0.05
 MAX_LISTED_PARTITIONS = 10
 """How many partitions a refusal lists. The rest are only counted."""
-LET_KNOW_MS = 500
+NOTIFY_TIMEOUT_MS = 500
 """A node that lags by more is removed before it finds out."""
 HAND_OVER_TIMEOUT_S = 2.0
 """Longer than an election; then it is tried again."""
@@ -125,13 +125,13 @@ class Removal:
         outcome = await self._ask_controllers(node_id, until_s)
         if outcome.code != ErrorCode.NONE:
             return outcome
-        if not await _comes_true(lambda: self._is_known(node_id), until_s):
+        if not await _poll_until(lambda: self._is_known(node_id), until_s):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't applied the change yet"
             )
         if node_id == self._me.node_id:  # it won't receive the remaining entries
             return outcome
-        if not await _comes_true(lambda: not self._is_member(node_id), until_s):
+        if not await _poll_until(lambda: not self._is_member(node_id), until_s):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT,
                 f"node {node_id} was removed, but remains a voter until there is a controller",
@@ -154,11 +154,11 @@ class Removal:
                     message = f"node {node_id} may or may not have been removed: {outcome.message}"
                     return Outcome(ErrorCode.REQUEST_TIMED_OUT, message)
                 return outcome
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
         if is_uncertain and outcome.code == ErrorCode.BROKER_ID_NOT_REGISTERED:
             # the previous controller removed it, and this node may not have applied that yet
             until_s = asyncio.get_running_loop().time() + CALL_TIMEOUT_MS / 1000
-            return DONE if await _comes_true(lambda: self._is_known(node_id), until_s) else outcome
+            return DONE if await _poll_until(lambda: self._is_known(node_id), until_s) else outcome
         return outcome
 
     async def _ask_controller(self, node_id: int) -> Outcome:
@@ -210,11 +210,11 @@ class Removal:
             except NodeInUse:
                 if not self._image.is_live(node_id):
                     raise
-                raise HandingOn(await self._have_emptied(node_id)) from None
+                raise DecommissionInProgress(await self._request_decommission(node_id)) from None
         if node_id != self._me.node_id:  # that says so itself
             logger.warning("node %d was removed from the cluster", node_id)
 
-    async def _have_emptied(self, node_id: int) -> str:
+    async def _request_decommission(self, node_id: int) -> str:
         """Ask a node to hand over its data, and describe what is left.
 
         Raises the KafkaError that says why it can't.
@@ -250,7 +250,7 @@ class Removal:
 
     async def _take_out(self, node_id: int) -> None:
         try:
-            await self._let_know(node_id)
+            await self._notify_removed(node_id)
             await self._proposer.log.change_members(RemoveMember(node_id))
             logger.info("node %d is no longer a member", node_id)
         except (NotLeader, ChangeRefused, KafkaError) as error:
@@ -258,11 +258,11 @@ class Removal:
         finally:
             self._is_changing = False
 
-    async def _let_know(self, node_id: int) -> None:
+    async def _notify_removed(self, node_id: int) -> None:
         """Give the node a moment to see its removal in the log, before replication to it stops."""
-        request = AwaitAppliedRequest(index=self._proposer.log.applied_index, timeout_ms=LET_KNOW_MS)
+        request = AwaitAppliedRequest(index=self._proposer.log.applied_index, timeout_ms=NOTIFY_TIMEOUT_MS)
         try:
-            await self._ask(node_id, request, LET_KNOW_MS)
+            await self._ask(node_id, request, NOTIFY_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("couldn't tell node %d in time that it was removed, so it will ask: %s", node_id, error)
 
@@ -285,10 +285,10 @@ class Removal:
         return heard | {self._me.node_id}
 
 
-async def _comes_true(condition: Callable[[], bool], until_s: float) -> bool:
+async def _poll_until(condition: Callable[[], bool], until_s: float) -> bool:
     """Poll a condition, because the log doesn't notify us."""
     while not condition():
         if asyncio.get_running_loop().time() >= until_s:
             return False
-        await asyncio.sleep(LOOK_AGAIN_S)
+        await asyncio.sleep(POLL_S)
     return True

@@ -12,7 +12,7 @@ from typing import Any
 
 from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import GatewayContext
-from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wishes_of
+from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wanted_partitions
 from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
 from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.codec import EncodeParts
@@ -57,7 +57,7 @@ _SHAPE = Shape(
 async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse:
     """Answer a full fetch, or one within a session (KIP-227)."""
     try:
-        wishes = await context.turns.run(wishes_of(request, context))
+        wishes = await context.turns.run(wanted_partitions(request, context))
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
     return await _Fetch(request, wishes, context).answer()
@@ -166,7 +166,7 @@ class _Fetch:
             if size and size + len(data.records) > self._max_bytes:
                 data.records = b""  # each node may exceed the limit with one batch, but an answer only once (KIP-74)
             size += len(data.records)
-            if session is None or session.must_tell(wanted, data, self._is_full):
+            if session is None or session.must_report(wanted, data, self._is_full):
                 told.append((key, data))
             yield
         topics = yield from by_topic(

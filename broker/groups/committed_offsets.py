@@ -83,7 +83,7 @@ class CommittedOffsets:
         self._forget = forget
         self._offsets = Offsets(memory)
         self._tasks = Tasks(logger)
-        self._commits_under_way: Counter[str] = Counter()
+        self._commits_in_flight: Counter[str] = Counter()
         """Each group's unacknowledged commits. A removal would be appended after them."""
         self._may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
@@ -124,13 +124,13 @@ class CommittedOffsets:
         if growth_bytes:
             self._check_room(owner, growth_bytes)
         self._memory.take(owner, growth_bytes)
-        self._commits_under_way[group_id] += 1
+        self._commits_in_flight[group_id] += 1
 
         def settled(error: KafkaError | None) -> None:
             self._memory.give_back(owner, growth_bytes)
-            self._commits_under_way[group_id] -= 1
-            if not self._commits_under_way[group_id]:
-                del self._commits_under_way[group_id]
+            self._commits_in_flight[group_id] -= 1
+            if not self._commits_in_flight[group_id]:
+                del self._commits_in_flight[group_id]
             if error is not None:
                 return
             if group_id not in self._groups:
@@ -295,7 +295,7 @@ class CommittedOffsets:
 
     def _is_as_it_was(self, removal: Removal) -> bool:
         group_id, key, present = removal
-        if self._commits_under_way[group_id]:
+        if self._commits_in_flight[group_id]:
             return False
         if key is None:
             group = self._groups.get(group_id)

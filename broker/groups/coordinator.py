@@ -86,7 +86,7 @@ class GroupCoordinator:
         self._topic_id = b""
         """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
         self._tasks = Tasks(logger)
-        self._alarms = Alarms(self.now_ms, self._ring)
+        self._alarms = Alarms(self.now_ms, self._on_alarm)
         self._led: dict[int, int] = {}
         """The partitions whose groups are here or are being loaded, and the ids of their open segments."""
         self._one_by_one = asyncio.Lock()
@@ -234,7 +234,7 @@ class GroupCoordinator:
         if self._topic_id and (topic is None or topic.id != self._topic_id):
             self._forget_all()
         self._topic_id = topic.id if topic is not None else b""
-        self._look_who_leads()
+        self._follow_leadership()
         self.committed.sweep()
 
     def _make(self, group_id: str, owner: str) -> Group:
@@ -264,7 +264,7 @@ class GroupCoordinator:
             return
         self._log.append(partition, [group_record(group.group_id, value)], lambda _: None, stored)
 
-    def _ring(self, group_id: str, now_ms: int) -> None:
+    def _on_alarm(self, group_id: str, now_ms: int) -> None:
         group = self._groups.get(group_id)
         if group is not None:
             group.tick(now_ms)
@@ -280,9 +280,9 @@ class GroupCoordinator:
             else:
                 self.committed.sweep()
         elif isinstance(command, RolloverSegment) and command.topic_id == self._topic_id:
-            self._look_who_leads()
+            self._follow_leadership()
 
-    def _look_who_leads(self) -> None:
+    def _follow_leadership(self) -> None:
         """Take over the groups of partitions that this node now leads, and forget those that others lead."""
         before, self._led = self._led, self._log.led_segments
         # if a snapshot skipped a whole segment, another node may have stored commits in it

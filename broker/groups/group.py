@@ -18,7 +18,7 @@ from walrusmq.broker.groups.group_messages import (
 )
 from walrusmq.broker.groups.members import (
     CONSUMER_PROTOCOL_TYPE,
-    NEW_MEMBER_PATIENCE_MS,
+    NEW_MEMBER_TIMEOUT_MS,
     GroupLimits,
     GroupState,
     Member,
@@ -194,7 +194,7 @@ class Group:
             except KafkaError as error:
                 codes.append(int(error.code))
         if 0 in codes:
-            self._go_on(now_ms)
+            self._continue_rebalance(now_ms)
         return codes
 
     def check_commit(self, member_id: str, instance_id: str | None, generation: int, now_ms: int) -> None:
@@ -268,11 +268,11 @@ class Group:
             member = self.members.get(request.member_id)
             if member is not None:
                 self._remove(member.member_id, GroupMaxSizeReached(f"group {self.group_id} is full"))
-                self._go_on(now_ms)
+                self._continue_rebalance(now_ms)
             raise GroupMaxSizeReached(f"group {self.group_id} has {self._limits.max_size} members, which is the limit")
         if max((len(each.metadata) for each in request.protocols), default=0) > self._limits.max_record_bytes:
             raise GroupMaxSizeReached(f"a member's metadata is limited to {self._limits.max_record_bytes} bytes")
-        if not self._can_do(request):
+        if not self._supports_protocols(request):
             raise InconsistentGroupProtocol(f"the member has no protocol that all members of {self.group_id} support")
 
     def _has_room(self, member_id: str) -> bool:
@@ -282,7 +282,7 @@ class Group:
             return member_id in self._answers.joins or len(self._answers.joins) < self._limits.max_size
         return member_id in self.members or len(self.members) < self._limits.max_size
 
-    def _can_do(self, request: JoinGroupRequest) -> bool:
+    def _supports_protocols(self, request: JoinGroupRequest) -> bool:
         if not self.members:
             return bool(request.protocol_type and request.protocols)
         if request.protocol_type != self.protocol_type:
@@ -312,7 +312,7 @@ class Group:
             return
         self.members.update(member, joining)
         self._answers.await_join(member_id, to)
-        self._rebalance_or_go_on(now_ms)
+        self._start_or_continue_rebalance(now_ms)
 
     def _join_as_new(self, joining: Member, to: object, now_ms: int) -> None:
         self._pending.remove(joining.member_id)
@@ -321,9 +321,9 @@ class Group:
         if not self.members:
             self.protocol_type = joining.protocol_type
         self._add(joining)
-        self._set_deadline(joining, now_ms + NEW_MEMBER_PATIENCE_MS)
+        self._set_deadline(joining, now_ms + NEW_MEMBER_TIMEOUT_MS)
         self._answers.await_join(joining.member_id, to)
-        self._rebalance_or_go_on(now_ms)
+        self._start_or_continue_rebalance(now_ms)
 
     def _join_as_static(self, joining: Member, to: object, now_ms: int, can_skip_assignment: bool) -> None:
         assert joining.instance_id is not None
@@ -341,7 +341,7 @@ class Group:
             )
             self._answers.store(self, now_ms, None)
             return
-        self._rebalance_or_go_on(now_ms)
+        self._start_or_continue_rebalance(now_ms)
 
     def _take_over(self, old_id: str, new: Member) -> Member:
         """Replace a static member by the client that came back for it. Fence the old one and return it."""
@@ -379,13 +379,13 @@ class Group:
             # the leader's old id keeps the member from assigning partitions, though it leads
             self._answers.reply_join(self, to, member, False, leader=takeover.leader_before)
 
-    def _rebalance_or_go_on(self, now_ms: int) -> None:
+    def _start_or_continue_rebalance(self, now_ms: int) -> None:
         if self.state is GroupState.PREPARING_REBALANCE:
             self._complete_join_if_all_joined(now_ms)
         else:
             self._prepare_rebalance(now_ms)
 
-    def _go_on(self, now_ms: int) -> None:
+    def _continue_rebalance(self, now_ms: int) -> None:
         """Start a rebalance after members have left, or continue one that was waiting for them."""
         if self.state in _WITH_ASSIGNMENTS and self._has_lost_members:
             self._prepare_rebalance(now_ms)
@@ -488,7 +488,7 @@ class Group:
         self._sync_deadline_ms = None
         for member_id in list(self._missing_syncs):
             self._remove(member_id, UnknownMemberId("the member didn't sync in time"))
-        self._go_on(now_ms)
+        self._continue_rebalance(now_ms)
 
     def _check_alive(self) -> None:
         if self.state is GroupState.DEAD:
@@ -563,7 +563,7 @@ class Group:
         ended = [m for m in self.members.values() if self._has_session(m) and now_ms >= m.deadline_ms]
         for member in ended:
             self._remove(member.member_id, UnknownMemberId("the member's session has expired"))
-        self._go_on(now_ms)
+        self._continue_rebalance(now_ms)
 
     def _has_session(self, member: Member) -> bool:
         """Whether the member's session can end. It can't while the member waits for our answer."""

@@ -33,7 +33,7 @@ PROTOCOL_BYTES = 250
 #: Member ids that were handed out and not used yet (KIP-394); each is forgotten after its session timeout.
 MAX_PENDING_MEMBERS = 10_000
 #: How long a new member may wait for its first rebalance to end: it can't heartbeat meanwhile. Kafka's value.
-NEW_MEMBER_PATIENCE_MS = 5 * 60 * 1000
+NEW_MEMBER_TIMEOUT_MS = 5 * 60 * 1000
 #: The maximum length of a group id. With it, all groups that fit in `MAX_GROUPS_BYTES` fit in one response.
 MAX_GROUP_ID_LENGTH = 255
 #: The maximum length of a member's names and protocol names. They are sent to other members, and one becomes part of

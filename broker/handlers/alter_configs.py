@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.metadata.config_changes import Change, ConfigPlanner, Operation, Wish, check_change_total
+from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
@@ -27,8 +27,8 @@ async def incremental_alter_configs(
     request: single.IncrementalAlterConfigsRequest, context: Context
 ) -> single.IncrementalAlterConfigsResponse:
     """Apply individual changes. Each resource succeeds or fails as a whole, independently of the others."""
-    wishes = [
-        Wish(
+    alterations = [
+        Alteration(
             resource.resource_type,
             resource.resource_name,
             [
@@ -41,7 +41,7 @@ async def incremental_alter_configs(
     return single.IncrementalAlterConfigsResponse(
         responses=[
             single.AlterConfigsResourceResponse(**answer)
-            async for answer in _answers(wishes, request.validate_only, context)
+            async for answer in _answers(alterations, request.validate_only, context)
         ]
     )
 
@@ -49,8 +49,8 @@ async def incremental_alter_configs(
 @handles(whole.AlterConfigsRequest)
 async def alter_configs(request: whole.AlterConfigsRequest, context: Context) -> whole.AlterConfigsResponse:
     """Replace each resource's configs with the given ones."""
-    wishes = [
-        Wish(
+    alterations = [
+        Alteration(
             resource.resource_type,
             resource.resource_name,
             [Change(config.name, Operation.SET, config.value) async for config in context.turns.each(resource.configs)],
@@ -61,43 +61,45 @@ async def alter_configs(request: whole.AlterConfigsRequest, context: Context) ->
     return whole.AlterConfigsResponse(
         responses=[
             whole.AlterConfigsResourceResponse(**answer)
-            async for answer in _answers(wishes, request.validate_only, context)
+            async for answer in _answers(alterations, request.validate_only, context)
         ]
     )
 
 
-async def _answers(wishes: Sequence[Wish], validate_only: bool, context: Context) -> AsyncIterator[dict[str, Any]]:
+async def _answers(
+    alterations: Sequence[Alteration], validate_only: bool, context: Context
+) -> AsyncIterator[dict[str, Any]]:
     """The per-resource response fields that both requests share."""
-    outcomes = await _alter(wishes, validate_only, context)
-    async for wish, error in context.turns.each(zip(wishes, outcomes, strict=True)):
+    outcomes = await _alter(alterations, validate_only, context)
+    async for alteration, error in context.turns.each(zip(alterations, outcomes, strict=True)):
         yield {
             "error_code": ErrorCode.NONE if error is None else error.code,
             "error_message": None if error is None else str(error),
-            "resource_type": wish.resource_type,
-            "resource_name": wish.resource_name,
+            "resource_type": alteration.resource_type,
+            "resource_name": alteration.resource_name,
         }
 
 
-async def _alter(wishes: Sequence[Wish], validate_only: bool, context: Context) -> list[KafkaError | None]:
+async def _alter(alterations: Sequence[Alteration], validate_only: bool, context: Context) -> list[KafkaError | None]:
     """The error for each resource. None if it succeeded, or with ``validate_only`` would succeed."""
     node = context.node
     try:
-        check_change_total(wishes)
+        check_change_total(alterations)
     except PolicyViolation as refusal:
-        return [refusal] * len(wishes)
+        return [refusal] * len(alterations)
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)
-    counts = Counter((wish.resource_type, wish.resource_name) for wish in wishes)
-    outcomes: list[KafkaError | None] = [None] * len(wishes)
-    wanted: dict[int, Wish] = {}
-    async for place, wish in context.turns.each(enumerate(wishes)):
-        if counts[wish.resource_type, wish.resource_name] > 1:
+    counts = Counter((alteration.resource_type, alteration.resource_name) for alteration in alterations)
+    outcomes: list[KafkaError | None] = [None] * len(alterations)
+    wanted: dict[int, Alteration] = {}
+    async for place, alteration in context.turns.each(enumerate(alterations)):
+        if counts[alteration.resource_type, alteration.resource_name] > 1:
             outcomes[place] = InvalidRequest("Each resource must appear at most once.")
         elif validate_only:
-            outcomes[place] = _fault(planner, wish)
+            outcomes[place] = _fault(planner, alteration)
         else:
-            wanted[place] = wish
+            wanted[place] = alteration
     results = await propose_each(
-        partial(_make_true, node, planner), list(wanted.values()), PROPOSAL_TIMEOUT_MS, context.turns
+        partial(_apply, node, planner), list(wanted.values()), PROPOSAL_TIMEOUT_MS, context.turns
     )
     await node.proposer.others_have_applied()
     for place, result in zip(wanted, results, strict=True):
@@ -105,17 +107,17 @@ async def _alter(wishes: Sequence[Wish], validate_only: bool, context: Context) 
     return outcomes
 
 
-def _fault(planner: ConfigPlanner, wish: Wish) -> KafkaError | None:
+def _fault(planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
     try:
-        planner.plan(wish)
+        planner.plan(alteration)
     except KafkaError as error:
         return error
     return None
 
 
-async def _make_true(node: Services, planner: ConfigPlanner, wish: Wish) -> None:
+async def _apply(node: Services, planner: ConfigPlanner, alteration: Alteration) -> None:
     """Wait for earlier changes, then apply these on top of them. Raises a KafkaError."""
-    async with node.proposer.config_lock(wish.resource_type, wish.resource_name):
-        command = planner.plan(wish)
+    async with node.proposer.config_lock(alteration.resource_type, alteration.resource_name):
+        command = planner.plan(alteration)
         if command.configs:
             await node.proposer.propose(command)

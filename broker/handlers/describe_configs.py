@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.handlers.answer_sizes import AnswerSize
+from walrusmq.broker.handlers.response_sizes import ResponseSize
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import no_configs_of
 from walrusmq.broker.metadata.topics import missing_topic
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 @handles(DescribeConfigsRequest)
 async def describe_configs(request: DescribeConfigsRequest, context: Context) -> DescribeConfigsResponse:
     """Handle each resource independently, so that one failure doesn't affect the others."""
-    size = AnswerSize()
+    size = ResponseSize()
     resources = context.turns.each(request.resources)
     return DescribeConfigsResponse(results=[_result(resource, request, context, size) async for resource in resources])
 
 
 def _result(
-    resource: DescribeConfigsResource, request: DescribeConfigsRequest, context: Context, size: AnswerSize
+    resource: DescribeConfigsResource, request: DescribeConfigsRequest, context: Context, size: ResponseSize
 ) -> DescribeConfigsResult:
     result = DescribeConfigsResult(
         error_message="", resource_type=resource.resource_type, resource_name=resource.resource_name

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from walrusmq.broker.groups.group_messages import described
 from walrusmq.broker.groups.members import GroupState
-from walrusmq.broker.handlers.answer_sizes import AnswerSize
 from walrusmq.broker.handlers.authorized_operations import GROUP_OPERATIONS
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.describe_groups import (
@@ -23,7 +23,7 @@ FIRST_VERSION_THAT_MISSES_GROUPS = 6
 @handles(DescribeGroupsRequest)
 async def describe_groups(request: DescribeGroupsRequest, context: Context) -> DescribeGroupsResponse:
     """Answer each group in the request's order."""
-    size = AnswerSize()
+    size = ResponseSize()
     groups = [_describe(group_id, context, size) async for group_id in context.turns.each(request.groups)]
     if request.include_authorized_operations:
         for group in groups:
@@ -32,7 +32,7 @@ async def describe_groups(request: DescribeGroupsRequest, context: Context) -> D
     return DescribeGroupsResponse(groups=groups)
 
 
-def _describe(group_id: str, context: Context, size: AnswerSize) -> DescribedGroup:
+def _describe(group_id: str, context: Context, size: ResponseSize) -> DescribedGroup:
     try:
         size.check()
         group = context.node.groups().group(group_id)

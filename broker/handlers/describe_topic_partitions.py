@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.authorized_operations import TOPIC_OPERATIONS
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.partition_places import Placements
+from walrusmq.broker.handlers.partition_placement import Placements
 from walrusmq.broker.metadata.topics import is_internal, missing_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 FIRST_VERSION_WITH_IDS = 13
 #: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 16
-TELLS_LEADER = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 READ_COMMITTED = 1
 #: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
@@ -328,13 +328,16 @@ class Fetch:
             yield
             if data.error_code:
                 self._context.node.metrics.count_error(FETCH_KEY, data.error_code)
-                if data.error_code in TELLS_LEADER and self._context.api_version >= FIRST_VERSION_WITH_LEADERS:
+                if (
+                    data.error_code in ERRORS_WITH_LEADER_HINT
+                    and self._context.api_version >= FIRST_VERSION_WITH_LEADERS
+                ):
                     leader = leader_of(self._context.node.image, wanted.topic, wanted.index)
                     data.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.epoch)
                     leaders.add(leader.node_id)
             if data.records:
                 self._watch_progress(wanted)
-            if session is not None and not session.must_tell(wanted, data, self._session_is_new):
+            if session is not None and not session.must_report(wanted, data, self._session_is_new):
                 continue
             topic = topics.get(wanted.topic)
             if topic is None:
@@ -368,8 +371,8 @@ class Fetch:
 def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:
     """Whether a session's client is at the end of the partition, and has its latest state."""
     return (
-        wanted.fetch_offset == partition.high_watermark == wanted.told_high_watermark
-        and partition.log_start_offset == wanted.told_log_start_offset
+        wanted.fetch_offset == partition.high_watermark == wanted.sent_high_watermark
+        and partition.log_start_offset == wanted.sent_log_start_offset
         and wanted.current_leader_epoch in (-1, partition.leader_epoch)
         and wanted.last_fetched_epoch in (-1, partition.leader_epoch)
     )
@@ -384,7 +387,7 @@ def release(found: list[tuple[WantedPartition, PartitionData]]) -> None:
 def fetch(request: FetchRequest, context: Context) -> Any:
     """Answer a full fetch, or one within a session (KIP-227); regions of files go out uncopied."""
     try:
-        partitions, session, is_full = at_once(wishes_of(request, context))
+        partitions, session, is_full = at_once(wanted_partitions(request, context))
     except KafkaError as error:
         return _without_session(error, context)
     return Fetch(request, context, partitions, session, is_full).begin(request.max_wait_ms)
@@ -394,7 +397,7 @@ def fetch(request: FetchRequest, context: Context) -> Any:
 async def fetch_in_turns(request: FetchRequest, context: Context) -> Any:
     """Do the same for a request that names many partitions."""
     try:
-        wishes = await context.turns.run(wishes_of(request, context))
+        wishes = await context.turns.run(wanted_partitions(request, context))
     except KafkaError as error:
         return _without_session(error, context)
     outcome = Fetch(request, context, *wishes).begin(request.max_wait_ms)
@@ -406,7 +409,7 @@ def _without_session(error: KafkaError, context: Context) -> FetchResponse:
     return FetchResponse(error_code=int(error.code))
 
 
-def wishes_of(request: FetchRequest, context: Context) -> Steps[Wishes]:
+def wanted_partitions(request: FetchRequest, context: Context) -> Steps[Wishes]:
     """What a request asks for, once it has begun, changed or ended its session. Raises the errors of sessions."""
     uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_IDS
     sessions = context.node.fetch_sessions

@@ -38,8 +38,8 @@ class WantedPartition:
     max_bytes: int
     current_leader_epoch: int
     last_fetched_epoch: int
-    told_high_watermark: int = -1
-    told_log_start_offset: int = -1
+    sent_high_watermark: int = -1
+    sent_log_start_offset: int = -1
 
 
 @dataclass(slots=True)
@@ -54,19 +54,19 @@ class Session:
     owner: str = ""
     """The address of its client."""
 
-    def must_tell(self, wanted: WantedPartition, data: PartitionData, is_full: bool) -> bool:
+    def must_report(self, wanted: WantedPartition, data: PartitionData, is_full: bool) -> bool:
         """Whether an answer must name this partition. If so, remember what the client is told."""
         is_news = (
             is_full
             or data.error_code != 0
             or bool(data.records)
             or data.diverging_epoch.epoch >= 0
-            or data.high_watermark != wanted.told_high_watermark
-            or data.log_start_offset != wanted.told_log_start_offset
+            or data.high_watermark != wanted.sent_high_watermark
+            or data.log_start_offset != wanted.sent_log_start_offset
         )
         if is_news:
-            wanted.told_high_watermark = -1 if data.error_code else data.high_watermark
-            wanted.told_log_start_offset = data.log_start_offset
+            wanted.sent_high_watermark = -1 if data.error_code else data.high_watermark
+            wanted.sent_log_start_offset = data.log_start_offset
             if data.records and not is_full:
                 key = (wanted.topic, wanted.index)
                 if key in self.partitions:

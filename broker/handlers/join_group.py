@@ -49,7 +49,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     answer = coordinator.waiting(stopping)
     group.join(
         request,
-        coordinator.new_member_id(_wished_name(request, context)),
+        coordinator.new_member_id(_member_id_prefix(request, context)),
         context.api_version >= FIRST_VERSION_WITH_IDS_FIRST,
         context.client_id or "",
         client_host,
@@ -61,7 +61,7 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     return answer
 
 
-def _wished_name(request: JoinGroupRequest, context: Context) -> str:
+def _member_id_prefix(request: JoinGroupRequest, context: Context) -> str:
     """The prefix of a member's id."""
     return (context.client_id or "") if request.group_instance_id is None else request.group_instance_id
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from walrusmq.broker.handlers.addresses import controller_for_clients, node_addresses
 from walrusmq.broker.handlers.authorized_operations import CLUSTER_OPERATIONS, NOT_ASKED_FOR, TOPIC_OPERATIONS
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.partition_places import Placements
+from walrusmq.broker.handlers.partition_placement import Placements
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import (

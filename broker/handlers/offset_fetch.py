@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic
-from walrusmq.broker.handlers.answer_sizes import AnswerSize
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.offset_fetch import (
@@ -29,14 +29,14 @@ NOTHING = CommittedOffset(NO_OFFSET)
 @handles(OffsetFetchRequest)
 async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse:
     """Return -1 if a group has no offset. An unknown group isn't an error."""
-    size = AnswerSize()
+    size = ResponseSize()
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.turns.each(request.groups)
         return OffsetFetchResponse(groups=[await _group(wanted, context, size) async for wanted in groups])
     return await _only_group(request, context, size)
 
 
-async def _only_group(request: OffsetFetchRequest, context: Context, size: AnswerSize) -> OffsetFetchResponse:
+async def _only_group(request: OffsetFetchRequest, context: Context, size: ResponseSize) -> OffsetFetchResponse:
     names = None
     if request.topics is not None:
         names = [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
@@ -53,7 +53,7 @@ async def _only_group(request: OffsetFetchRequest, context: Context, size: Answe
     return OffsetFetchResponse(topics=failed)
 
 
-async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: AnswerSize) -> OffsetFetchResponseGroup:
+async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: ResponseSize) -> OffsetFetchResponseGroup:
     answer = OffsetFetchResponseGroup(group_id=wanted.group_id)
     try:
         size.check()

@@ -46,7 +46,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import TransactionsNotSupported, codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.segments.append_queue import Waiting
-from walrusmq.segments.log.producers import EarlierOnTheirWay
+from walrusmq.segments.log.producers import EarlierBatchesPending
 from walrusmq.segments.preparation import RecordsRefused
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ MAX_KINDS = 4
 MAX_RECORD_ERRORS = 100
 #: Retries and delay for a batch whose predecessors may still arrive from the previous leader.
 MAX_TRIES = 30
-TRY_AGAIN_S = 0.003
+RETRY_S = 0.003
 #: Errors for which Kafka omits the log start offset: disk errors, and those found before the log is reached.
 WITHOUT_LOG_START = (
     CorruptMessage, InvalidTopic, KafkaStorageError, MessageTooLarge, NotLeaderOrFollower, NotOneBatch,
@@ -125,7 +125,7 @@ def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context
                     if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
                         batch = checked(batch, partition, context.api_version)
                     answer.append(partition, batch, part)
-                except EarlierOnTheirWay:
+                except EarlierBatchesPending:
                     answer.append_later(partition, memoryview(bytearray(batch)), part, MAX_TRIES)
                 except KafkaError as error:
                     fail(part, error, partition)
@@ -197,7 +197,7 @@ class ProduceAnswer:
     def append(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse) -> None:
         """Append the batch, and record the outcome in ``part``. Raises a KafkaError if it is refused immediately."""
         size = len(batch)
-        done = partial(self._had_its_turn, partition, size, part)
+        done = partial(self._dequeued, partition, size, part)
         appended = self._appends.append(partition, batch, done, self._context.connection.sender)
         if isinstance(appended, Waiting):
             self._waits[id(part)] = part, appended
@@ -207,7 +207,7 @@ class ProduceAnswer:
     def append_later(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse, tries: int) -> None:
         """Retry the batch after the previous leader has handed over the producer's earlier ones."""
         self._waits[id(part)] = part, None
-        asyncio.get_running_loop().call_later(TRY_AGAIN_S, self._try_again, partition, batch, part, tries - 1)
+        asyncio.get_running_loop().call_later(RETRY_S, self._try_again, partition, batch, part, tries - 1)
 
     def _try_again(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse, tries: int) -> None:
         if self._waits.pop(id(part), None) is None:
@@ -215,7 +215,7 @@ class ProduceAnswer:
         try:
             self.append(partition, batch, part)
         except KafkaError as error:
-            if tries and isinstance(error, EarlierOnTheirWay):
+            if tries and isinstance(error, EarlierBatchesPending):
                 self.append_later(partition, batch, part, tries)
                 return
             fail(part, error, partition)
@@ -231,7 +231,7 @@ class ProduceAnswer:
         partition = successor.partition
         try:
             batch = checked(data.records, partition, self._context.api_version)
-            done = partial(self._had_its_turn, partition, len(batch), part)
+            done = partial(self._dequeued, partition, len(batch), part)
             led.pass_on(successor, batch, self._context.connection.sender, done)
         except KafkaError as error:
             fail(part, error, partition)
@@ -257,7 +257,7 @@ class ProduceAnswer:
         self._bucket = node.deadlines.add(self, ends_s, self._time_out)
         return deferred
 
-    def _had_its_turn(
+    def _dequeued(
         self, partition: Partition, size: int, part: PartitionProduceResponse, outcome: Appended | KafkaError
     ) -> None:
         """Handle the outcome of a queued batch."""
@@ -313,7 +313,7 @@ class ProduceAnswer:
 
     def _finished(self) -> Any:
         if self._has_moved and self._context.api_version >= FIRST_VERSION_WITH_LEADERS:
-            tell_leaders(self.response, self._context)
+            add_leader_hints(self.response, self._context)
         return finished(self.response, self._acks, self._context)
 
     def _close_after_error(self, outcome: Any) -> None:
@@ -389,12 +389,12 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
                 if part.error_code:
                     metrics.count_error(PRODUCE_KEY, part.error_code)
         if context.api_version >= FIRST_VERSION_WITH_LEADERS:
-            tell_leaders(response, context)
+            add_leader_hints(response, context)
         return response if acks else CLOSE_CONNECTION
     return response if acks else NO_ANSWER
 
 
-def tell_leaders(response: ProduceResponse, context: Context) -> None:
+def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     """Add the current leader for each partition that this node doesn't lead.
 
     Do so even if the next leader has stored the batch: librdkafka then goes there at once. After an error it would

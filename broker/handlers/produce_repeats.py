@@ -25,7 +25,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from walrusmq.protocol.schema import schema_of
-from walrusmq.segments.log.producers import EarlierOnTheirWay
+from walrusmq.segments.log.producers import EarlierBatchesPending
 from walrusmq.segments.partition import Partition
 
 #: What follows the batch in a flexible version: no tagged fields in partition, topic and request.
@@ -165,7 +165,7 @@ class RepeatedProduce:
             base_offset, end_offset, log_append_time_ms, is_acknowledged = partition.append_fields(
                 view[batch_at:batch_end], self._now_ms(), self._sender
             )
-        except (InvalidTimestamp, EarlierOnTheirWay):
+        except (InvalidTimestamp, EarlierBatchesPending):
             return None  # the slow path reports errors per record, and can wait for earlier batches
         except KafkaError as error:
             return self._refused(error)

@@ -45,7 +45,7 @@ class Change(NamedTuple):
     value: str | None
 
 
-class Wish(NamedTuple):
+class Alteration(NamedTuple):
     """An atomic set of changes to one resource. With ``is_whole``, configs that aren't listed are deleted."""
 
     resource_type: int
@@ -64,29 +64,29 @@ class ConfigPlanner:
         self._settings = settings
         self._node_id = node_id
 
-    def plan(self, wish: Wish) -> SetConfigs:
+    def plan(self, alteration: Alteration) -> SetConfigs:
         """The command that makes the changes; without configs if there is nothing to do.
 
         Raises InvalidRequest, InvalidTopic, InvalidConfig or UnknownTopicOrPartition.
         """
-        _check_form(wish)
-        if wish.resource_type == ResourceType.TOPIC:
-            return self._topic_command(wish)
-        if wish.resource_type == ResourceType.BROKER:
-            return self._node_command(wish)
-        raise no_configs_of(wish.resource_type)
+        _check_form(alteration)
+        if alteration.resource_type == ResourceType.TOPIC:
+            return self._topic_command(alteration)
+        if alteration.resource_type == ResourceType.BROKER:
+            return self._node_command(alteration)
+        raise no_configs_of(alteration.resource_type)
 
-    def _topic_command(self, wish: Wish) -> SetConfigs:
-        name = wish.resource_name
+    def _topic_command(self, alteration: Alteration) -> SetConfigs:
+        name = alteration.resource_name
         if name == "":
             raise InvalidRequest("Default topic resources are not allowed.")
         validate_topic_name(name)
         topic = self._image.topics_by_name.get(name)
         present = topic.configs if topic is not None else {}
-        values = {change.name: self._topic_value(change, present) for change in wish.changes}
+        values = {change.name: self._topic_value(change, present) for change in alteration.changes}
         if topic is None:
             raise missing_topic(name)
-        command = _command(ResourceType.TOPIC, name, values, present, wish.is_whole)
+        command = _command(ResourceType.TOPIC, name, values, present, alteration.is_whole)
         changed = {**present, **{config.name: config.value for config in command.configs}}
         check_together({name: value for name, value in changed.items() if value is not None}, self._settings)
         return command
@@ -102,11 +102,11 @@ class ConfigPlanner:
         validate(change.name, value)
         return value
 
-    def _node_command(self, wish: Wish) -> SetConfigs:
-        name = str(self._node_id) if is_this_node(wish.resource_name, self._node_id) else ALL_NODES
+    def _node_command(self, alteration: Alteration) -> SetConfigs:
+        name = str(self._node_id) if is_this_node(alteration.resource_name, self._node_id) else ALL_NODES
         present = self._image.node_configs.get(name, {})
-        values = {change.name: self._node_value(change, present) for change in wish.changes}
-        return _command(ResourceType.BROKER, name, values, present, wish.is_whole)
+        values = {change.name: self._node_value(change, present) for change in alteration.changes}
+        return _command(ResourceType.BROKER, name, values, present, alteration.is_whole)
 
     def _node_value(self, change: Change, present: Mapping[str, str]) -> str | None:
         if change.operation == Operation.DELETE:
@@ -154,9 +154,9 @@ def no_configs_of(resource_type: int) -> InvalidRequest:
     return InvalidRequest(f"WalrusMQ has no configs for {kind}")
 
 
-def check_change_total(wishes: Iterable[Wish]) -> None:
+def check_change_total(alterations: Iterable[Alteration]) -> None:
     """Raise PolicyViolation if one request asks for more changes than may be made at once."""
-    total = sum(1 + len(wish.changes) for wish in wishes)
+    total = sum(1 + len(alteration.changes) for alteration in alterations)
     if total > MAX_RECORDS_PER_REQUEST:
         raise PolicyViolation(
             f"one request changes at most {MAX_RECORDS_PER_REQUEST} resources and configs together; this has {total}"
@@ -176,12 +176,14 @@ def _no_list(change: Change) -> str:
     return f"Can't {Operation(change.operation).name} to key {change.name} because its type is not LIST."
 
 
-def _check_form(wish: Wish) -> None:
+def _check_form(alteration: Alteration) -> None:
     """Raise InvalidRequest for contradictory or malformed changes."""
-    twice = next((name for name, count in Counter(change.name for change in wish.changes).items() if count > 1), None)
+    twice = next(
+        (name for name, count in Counter(change.name for change in alteration.changes).items() if count > 1), None
+    )
     if twice is not None:
         raise InvalidRequest(f"Error due to duplicate config keys: {twice}")
-    for change in wish.changes:
+    for change in alteration.changes:
         if change.operation not in Operation.__members__.values():
             raise InvalidRequest(f"Unknown operation {change.operation} for {change.name}: operations are 0 to 3")
         if change.value is None and change.operation != Operation.DELETE:

@@ -79,7 +79,7 @@ def checked_nodes(index: int, nodes: Sequence[int], image: ClusterImage) -> list
     return list(nodes)
 
 
-def next_round_the_ring(image: ClusterImage, node_id: int) -> list[int]:
+def next_in_ring(image: ClusterImage, node_id: int) -> list[int]:
     """The next leaders of a partition, in rotation order. The node itself comes last, if it is eligible."""
     return sorted(_takers(image), key=lambda other: (other <= node_id, other))
 

@@ -73,7 +73,7 @@ class ClusterActivity:
         answers = dict(zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True))
         self.silent = {node_id: answer for node_id, answer in answers.items() if isinstance(answer, str)}
         self.nodes = {
-            node_id: told for node_id in ids if (told := self._told_last(node_id, answers[node_id])) is not None
+            node_id: told for node_id in ids if (told := self._latest_report(node_id, answers[node_id])) is not None
         }
         for topic_id in self._ends.keys() - self._image.topics.keys():
             del self._ends[topic_id]
@@ -97,7 +97,7 @@ class ClusterActivity:
         told = self._ends.get(topic.id, {}).get(index)
         return first_offset if told is None else max(first_offset, told.high_watermark)
 
-    def _told_last(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
+    def _latest_report(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
         return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
     def _take(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:

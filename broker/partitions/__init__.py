@@ -2,10 +2,10 @@
 
 - ``led_partitions`` opens, changes and closes them as the cluster image says. ``leases`` says whether they may append.
 - ``monitor`` finds segments that are full or old, and applies retention. ``cleaner`` and ``compaction_rounds`` compact,
-  once ``gathering`` has brought all segments of a partition to its leader.
+  once ``colocation`` has brought all segments of a partition to its leader.
 - ``rollovers`` seals the open segment and picks the node that leads the next one. ``hand_overs`` sends that node the
   batches that waited meanwhile. ``requested_rollovers`` has the rollovers that an operator requests. ``rebalancing``
   asks for some after nodes have joined or left.
-- ``emptying`` and ``segment_copies`` move everything to other nodes before this one leaves the cluster.
-- ``remote_reads`` reads segments that other nodes hold. ``segments_for_others`` answers such requests.
+- ``decommission`` and ``segment_copies`` move everything to other nodes before this one leaves the cluster.
+- ``remote_reads`` reads segments that other nodes hold. ``peer_requests`` answers such requests.
 """

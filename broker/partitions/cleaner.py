@@ -30,7 +30,7 @@ T = TypeVar("T")
 #: The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says.
 SHORTEST_BACKOFF_S = 0.01
 #: How long a partition that couldn't be compacted is left alone.
-FAILED_AGAIN_S = 60.0
+RETRY_AFTER_FAILURE_S = 60.0
 
 
 class Cleaner:
@@ -108,7 +108,7 @@ class Cleaner:
                 yield partition, rules
 
     def _is_whole(self, partition: Partition) -> bool:
-        """Whether all sealed segments are here. If not, other nodes send theirs (see `gathering`)."""
+        """Whether all sealed segments are here. If not, other nodes send theirs (see `colocation`)."""
         elsewhere = [facts for facts in partition.chain.sealed if not self._store.holds(facts)]
         down = {node for facts in elsewhere for node in facts.members if not self._image.is_live(node)}
         if not down:
@@ -147,11 +147,11 @@ class Cleaner:
         except Exception as error:
             if not partition.is_gone:
                 self._metrics.compaction_failures += 1
-                self._failed_until_s[partition] = self._clock.monotonic() + FAILED_AGAIN_S
+                self._failed_until_s[partition] = self._clock.monotonic() + RETRY_AFTER_FAILURE_S
                 logger.error(
                     "%s can't be compacted, retrying in %d s: %s",
                     partition,
-                    FAILED_AGAIN_S,
+                    RETRY_AFTER_FAILURE_S,
                     error,
                     exc_info=None if isinstance(error, KafkaError | OSError | DamagedLog) else error,
                 )

@@ -79,7 +79,7 @@ class HandOvers:
         key, successor = (partition.topic_id, partition.index), Successor(partition, leader, applied_index, waiting)
         self._successors[key] = successor
         asyncio.get_running_loop().call_later(PASS_ON_S, self._forget, key, successor)
-        self._go_on(successor)
+        self._send_waiting(successor)
 
     def successor(self, topic_id: bytes, index: int) -> Successor | None:
         """The new leader to forward to, if this node led the partition until a moment ago."""
@@ -99,7 +99,7 @@ class HandOvers:
         successor.waiting.append(HandedOver(memoryview(bytes(batch)), sender, answered))
         if not successor.is_due:
             successor.is_due = True
-            asyncio.get_running_loop().call_soon(self._go_on, successor)
+            asyncio.get_running_loop().call_soon(self._send_waiting, successor)
 
     async def finish(self) -> None:
         """Cancel the work in progress."""
@@ -109,7 +109,7 @@ class HandOvers:
         if self._successors.get(key) is successor:
             del self._successors[key]
 
-    def _go_on(self, successor: Successor) -> None:
+    def _send_waiting(self, successor: Successor) -> None:
         successor.is_due = False
         most = self._max_unanswered if successor.has_answered else 1
         while successor.waiting and successor.unanswered < most:
@@ -121,7 +121,7 @@ class HandOvers:
     async def _send(self, successor: Successor, batches: list[HandedOver]) -> None:
         outcomes = await self._outcomes(successor, batches)
         successor.unanswered -= 1
-        self._go_on(successor)
+        self._send_waiting(successor)
         for each, outcome in zip(batches, outcomes, strict=True):
             each.done(outcome)
 

@@ -28,7 +28,7 @@ MAX_KEPT_BYTES = 1 << 26
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
-ASK_AGAIN_S = 0.5
+RETRY_S = 0.5
 """How long an error is cached before the holder is asked again."""
 
 Ask = Callable[[int, Any, int], Awaitable[Any]]
@@ -52,7 +52,7 @@ class RemoteReads:
         self._ask = ask
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
-        self._under_way: dict[Key, set[Partition]] = {}
+        self._in_flight: dict[Key, set[Partition]] = {}
         self._tasks = Tasks(logger)
 
     async def stop(self) -> None:
@@ -96,11 +96,11 @@ class RemoteReads:
 
     def _begin(self, partition: Partition, facts: SealedSegment, offset: int, max_bytes: int) -> None:
         key = partition.topic_id, partition.index, facts.id, offset
-        waiting = self._under_way.get(key)
+        waiting = self._in_flight.get(key)
         if waiting is not None:
             waiting.add(partition)
         elif key not in self._kept:
-            self._under_way[key] = {partition}
+            self._in_flight[key] = {partition}
             request = ReadSegmentRequest(
                 topic_id=partition.topic_id,
                 partition=partition.index,
@@ -117,7 +117,7 @@ class RemoteReads:
         except KafkaStorageError as error:
             kept = _Kept(b"", -1, str(error))
         self._keep(key, kept)
-        for partition in self._under_way.pop(key):
+        for partition in self._in_flight.pop(key):
             partition.notify()
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
@@ -139,7 +139,7 @@ class RemoteReads:
         self._kept_bytes += len(kept.records)
         while self._kept_bytes > MAX_KEPT_BYTES and len(self._kept) > 1:
             self._forget(next(iter(self._kept)))
-        asyncio.get_running_loop().call_later(KEEP_S if kept.error is None else ASK_AGAIN_S, self._forget, key)
+        asyncio.get_running_loop().call_later(KEEP_S if kept.error is None else RETRY_S, self._forget, key)
 
     def _forget(self, key: Key) -> None:
         kept = self._kept.pop(key, None)

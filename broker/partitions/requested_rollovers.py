@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.gathering import Gathering
+    from walrusmq.broker.partitions.colocation import Colocation
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.broker.partitions.rollovers import Rollovers
@@ -44,14 +44,14 @@ class RequestedRollovers:
         proposer: Proposer,
         led: LedPartitions,
         rollovers: Rollovers,
-        gathering: Gathering,
+        colocation: Colocation,
         ask: Ask,
     ) -> None:
         self._me = me
         self._image = image
         self._proposer = proposer
         self._led = led
-        self._gathering = gathering
+        self._colocation = colocation
         self._rollovers = rollovers
         self._ask = ask
 
@@ -111,4 +111,4 @@ class RequestedRollovers:
                 f" {self._me.node_id} says why"
             )
         if partition.config.compaction is not None:
-            self._gathering.send_now(partition)
+            self._colocation.send_now(partition)

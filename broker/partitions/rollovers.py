@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
-from walrusmq.broker.metadata.placement import next_round_the_ring, spread_over_others
+from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
@@ -104,14 +104,14 @@ class Rollovers:
                     return
                 if not has_failed:
                     has_failed = True
-                    self._tell(partition, sealed, error)
+                    self._report_failure(partition, sealed, error)
                 if self._is_finishing:
                     return
                 await asyncio.sleep(RETRY_S)
             else:
                 self._metrics.count_rollover(reason)
 
-    def _tell(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
+    def _report_failure(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
         """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
         logger.warning(
             "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't be "
@@ -135,7 +135,7 @@ class Rollovers:
             return (wanted,)
         if reason in ("leaving", "drain"):
             return spread_over_others(self._image, me, partition.topic_id, partition.index)
-        return next_round_the_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
+        return next_in_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
         """The first of these nodes that accepts the next segment, or else this one."""

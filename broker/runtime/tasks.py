@@ -48,18 +48,18 @@ class SharedWork:
     """Lets concurrent callers share one run of some work. Used on one event loop."""
 
     def __init__(self) -> None:
-        self._under_way: dict[Hashable, asyncio.Task[Any]] = {}
+        self._in_flight: dict[Hashable, asyncio.Task[Any]] = {}
 
     async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
-        task = self._under_way.get(of)
+        task = self._in_flight.get(of)
         if task is None:
-            task = self._under_way[of] = asyncio.get_running_loop().create_task(work(), name=str(of))
+            task = self._in_flight[of] = asyncio.get_running_loop().create_task(work(), name=str(of))
             task.add_done_callback(lambda done: self._ended(of, done))
         outcome: T = await asyncio.shield(task)
         return outcome
 
     def _ended(self, of: Hashable, task: asyncio.Task[Any]) -> None:
-        del self._under_way[of]
+        del self._in_flight[of]
         if not task.cancelled():
             task.exception()  # waiters still get the error, but asyncio mustn't complain if there are none

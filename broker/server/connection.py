@@ -392,13 +392,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def refuse(self, why: str, slot: Slot | None = None) -> None:
         """Log ``why`` this request can't be served, and close the connection without a response."""
-        self._tell(logging.WARNING, "closed", why)
+        self._log_close(logging.WARNING, "closed", why)
         self._metrics.count_refusal("bad_request")
         self.close_in_turn(slot)
 
     def cut_off(self, why: str) -> None:
         """Close the connection at once, to protect others, and log ``why``."""
-        self._tell(logging.WARNING, "closed", why)
+        self._log_close(logging.WARNING, "closed", why)
         self.abort()
 
     def close(self) -> None:
@@ -426,10 +426,10 @@ class Connection(asyncio.BufferedProtocol):
         """Close the connection at once, because something failed here, and log ``why``."""
         if self._transport is None:
             return
-        self._tell(logging.INFO, "dropped", why)
+        self._log_close(logging.INFO, "dropped", why)
         self.abort()
 
-    def _tell(self, level: int, done: str, why: str) -> None:
+    def _log_close(self, level: int, done: str, why: str) -> None:
         more = self._listener.closing_lines.take(self._listener.clock.monotonic())
         if more is not None:
             logger.log(level, "%s the connection from %s: %s%s", done, self.peer, why, more)

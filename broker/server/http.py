@@ -189,7 +189,7 @@ class HttpConnection(asyncio.Protocol):
         self._received += data
         if len(self._received) > MAX_HEAD_BYTES and self._transport is not None:
             self._transport.pause_reading()
-        self._go_on()
+        self._serve_next()
 
     def eof_received(self) -> bool:
         """A half-closed client may still read, so send its last response before closing. Streams end at once."""
@@ -204,7 +204,7 @@ class HttpConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._is_write_paused = False
         self._may_write.set()
-        self._go_on()
+        self._serve_next()
 
     @property
     def is_answering(self) -> bool:
@@ -216,7 +216,7 @@ class HttpConnection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    def _go_on(self) -> None:
+    def _serve_next(self) -> None:
         """Start the next request, if it is complete and no other is in progress."""
         if self._is_answering or self._is_draining or self._is_write_paused or self._transport is None:
             return
@@ -264,7 +264,7 @@ class HttpConnection(asyncio.Protocol):
         self._set_deadline(IDLE_TIMEOUT_S)
         self._server.has_answered(self)
         self._transport.resume_reading()
-        self._go_on()
+        self._serve_next()
 
     async def _send_stream(
         self, request: HttpRequest, response: HttpResponse, stream: AsyncGenerator[bytes, None]

@@ -97,7 +97,7 @@ class Listener:
         self._is_alone = True
         self._last_alone_at = float("-inf")
         #: Connections that may not have sent a request yet, oldest first.
-        self._speechless: dict[Connection, None] = {}
+        self._silent: dict[Connection, None] = {}
         #: Connections that were idle at the last search, longest first, with the time of their last request.
         self._idle: deque[tuple[Connection, float]] = deque()
         self._looked_for_idle_at = float("-inf")
@@ -158,7 +158,7 @@ class Listener:
     def opened(self, connection: Connection) -> None:
         """Admit a new connection. Beyond a limit an idle one is closed for it; if none is idle, it is refused."""
         self.connections.add(connection)
-        self._speechless[connection] = None
+        self._silent[connection] = None
         self._by_address[connection.peer_host] += 1
         self.metrics.connections_opened += 1
         limits, count = self.limits, len(self.connections)
@@ -174,7 +174,7 @@ class Listener:
     def closed(self, connection: Connection) -> None:
         """A connection has been closed, by whichever side."""
         self.connections.discard(connection)
-        self._speechless.pop(connection, None)
+        self._silent.pop(connection, None)
         self._by_address[connection.peer_host] -= 1
         if not self._by_address[connection.peer_host]:
             del self._by_address[connection.peer_host]
@@ -240,11 +240,11 @@ class Listener:
 
     def _next_idle(self, newcomer: Connection) -> Connection | None:
         """The oldest connection that has never sent a request, or else the one that has been idle the longest."""
-        while self._speechless:
-            connection = next(iter(self._speechless))
+        while self._silent:
+            connection = next(iter(self._silent))
             if connection is newcomer:
                 break
-            del self._speechless[connection]
+            del self._silent[connection]
             if connection.context is None:
                 return connection
         now_s = self.clock.monotonic()

@@ -174,7 +174,7 @@ class Leadership:
             self._uncommitted_bytes -= len(entry.payload) if entry.index >= self.first_index else 0
         node.commit = index
         if node.configuration_index <= index and node.node_id not in voters:
-            self._tell_commit()
+            self._send_commit()
             node.follow(node.term, NOBODY, now_s)
 
     def send(self, now_s: float) -> None:
@@ -186,7 +186,7 @@ class Leadership:
         if self._node.configuration_index <= self._node.log.persisted_index:
             for to, progress in self._progress.items():
                 self._send_entries(to, progress, now_s)
-        self._tell_commit()
+        self._send_commit()
 
     def _send_entries(self, to: int, progress: Progress, now_s: float) -> None:
         log = self._node.log
@@ -244,7 +244,7 @@ class Leadership:
             )
         )  # fmt: skip
 
-    def _tell_commit(self) -> None:
+    def _send_commit(self) -> None:
         log = self._node.log
         for to, progress in self._progress.items():
             is_behind = progress.sent_commit < min(self._node.commit, progress.match_index)

@@ -195,7 +195,7 @@ class RaftNode:
             self._await_election(now_s)
             self.leader = NOBODY
             if self._may_campaign():
-                self._ask_beforehand(now_s)
+                self._pre_vote(now_s)
 
     def step(self, message: Message, now_s: float) -> None:
         """Handle a message. Messages may come in any order, repeatedly, and from anybody."""
@@ -211,7 +211,7 @@ class RaftNode:
         if message.term > self.term and not is_promise:
             self.follow(message.term, message.sender if is_leaders else NOBODY, now_s)
         elif message.term < self.term:
-            self._tell_stale(message)
+            self._reject_stale(message)
             return
         match message:
             case VoteResponse():
@@ -360,7 +360,7 @@ class RaftNode:
             return True
         return self.configuration_index > self.commit and self.node_id in self._configurations[-2][1].voters
 
-    def _ask_beforehand(self, now_s: float) -> None:
+    def _pre_vote(self, now_s: float) -> None:
         """Ask whether an election could be won. Otherwise no term is raised (pre-vote, thesis §9.6)."""
         self.role = Role.PRE_CANDIDATE
         self._votes = {self.node_id}
@@ -435,7 +435,7 @@ class RaftNode:
         self.leader = self.node_id
         self._leadership = Leadership(self, first_index, now_s)
 
-    def _tell_stale(self, message: Message) -> None:
+    def _reject_stale(self, message: Message) -> None:
         """Tell a leader of an earlier term that it has been replaced."""
         if isinstance(message, AppendRequest | SnapshotPiece):
             self.send(self._append_response(message.sender, False, 0, message.round))

@@ -166,10 +166,10 @@ class Acceptor:
                 raise TooManyJoining("too many nodes are joining at the same time: retry later")
             self._joining.add(connection)
             return
-        self._let_give_way(peer)
+        self._close_older(peer)
         self._by_peer.setdefault(peer.node_id, {})[peer.purpose] = connection
 
-    def _let_give_way(self, peer: Peer) -> None:
+    def _close_older(self, peer: Peer) -> None:
         """Close older connections of the same node. Raises IdTaken, StaleIncarnation."""
         by_purpose = self._by_peer.get(peer.node_id, {})
         others = [each for each in by_purpose.values() if each.peer and each.peer.start_id != peer.start_id]

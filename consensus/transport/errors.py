@@ -76,7 +76,7 @@ class SecretNeeded(HelloRefused):
     code = HelloError.SECRET_NEEDED
 
 
-class VersionsDoNotMeet(HelloRefused):
+class NoCommonVersion(HelloRefused):
     """The nodes have no protocol version in common."""
 
     code = HelloError.VERSIONS_DO_NOT_MEET
@@ -119,7 +119,7 @@ _BY_CODE = {
         NotJoined,
         WrongSecret,
         SecretNeeded,
-        VersionsDoNotMeet,
+        NoCommonVersion,
         OtherNode,
         IdTaken,
         StaleIncarnation,

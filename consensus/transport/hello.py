@@ -20,11 +20,11 @@ from walrusmq.consensus.transport.errors import (
     HelloRefused,
     IdTaken,
     InvalidHello,
+    NoCommonVersion,
     NotJoined,
     OtherCluster,
     OtherNode,
     SecretNeeded,
-    VersionsDoNotMeet,
     WrongSecret,
     hello_refused,
 )
@@ -151,7 +151,7 @@ class DialerHello:
         if self._secret is None and answer.needs_proof:
             raise SecretNeeded(f"{who} has a cluster.secret and this node has none: set the same one on all nodes")
         if not me.min_version <= answer.version <= me.max_version:
-            raise VersionsDoNotMeet(_ranges(me, answer))
+            raise NoCommonVersion(_ranges(me, answer))
         if len(answer.nonce) != NONCE_BYTES or answer.nonce == self._nonce:
             raise InvalidHello("the response has an invalid nonce")
 
@@ -238,7 +238,7 @@ class AcceptorHello:
         purpose = _purpose(hello)
         version = min(hello.max_version, me.max_version)
         if version < max(hello.min_version, me.min_version):
-            raise VersionsDoNotMeet(_ranges(me, hello))
+            raise NoCommonVersion(_ranges(me, hello))
         who = "a joining node" if purpose is Purpose.JOIN else f"node {hello.node_id}"
         if me.cluster_id is None:
             raise NotJoined(f"{me} here hasn't joined any cluster yet")

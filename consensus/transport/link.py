@@ -53,9 +53,9 @@ class Link:
         self._connection: DialedConnection | None = None
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
-        self._told: set[str] = set()
-        self._told_address: Address | None = None
-        self._told_was_tried = False
+        self._logged: set[str] = set()
+        self._announced_address: Address | None = None
+        self._announced_was_tried = False
         self.last_address = address
         """The address where the node was last reached, or its known address."""
 
@@ -73,7 +73,7 @@ class Link:
     def heard_of(self, told_address: Address | None) -> None:
         """The node was heard, and may have said where it is. Retry without waiting."""
         if told_address is not None:
-            self._told_address = told_address
+            self._announced_address = told_address
         self._wake.set()
 
     def stop(self) -> None:
@@ -91,15 +91,15 @@ class Link:
         while True:
             self._wake.clear()
             address = self.next_address()
-            is_told = address == self._told_address
+            is_announced = address == self._announced_address
             try:
                 connection = await self._dial(address, self.purpose, self.node_id)
                 self.last_address = address
-                self._told_was_tried = not is_told  # try the last working address first
+                self._announced_was_tried = not is_announced  # try the last working address first
                 await self._be_connected(connection)
             except TransportError as error:
-                self._told_was_tried = is_told
-                self._tell(address, error)
+                self._announced_was_tried = is_announced
+                self._log_failure(address, error)
             except Exception:
                 logger.exception("the %s connection to node %d failed", self.purpose.name.lower(), self.node_id)
             with contextlib.suppress(TimeoutError):
@@ -108,13 +108,13 @@ class Link:
 
     def next_address(self) -> Address:
         """The address for the next try. An address that was only claimed is never tried twice in a row."""
-        if self._told_address is None or self._told_was_tried:
+        if self._announced_address is None or self._announced_was_tried:
             return self.address
-        return self._told_address
+        return self._announced_address
 
     async def _be_connected(self, connection: DialedConnection) -> None:
         self._connection = connection
-        self._told.clear()
+        self._logged.clear()
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         try:
@@ -127,13 +127,13 @@ class Link:
                 self._backoff.reset()
             self._when_changed(self)
 
-    def _tell(self, address: Address, error: Exception) -> None:
+    def _log_failure(self, address: Address, error: Exception) -> None:
         """Log each new reason once, up to a limit, since retries never end."""
         text = str(error) or type(error).__name__
         deserves_warning = not isinstance(error, NotJoined) and self._is_expected(self)
-        if text not in self._told and len(self._told) < MAX_REASONS:
+        if text not in self._logged and len(self._logged) < MAX_REASONS:
             if deserves_warning:
-                self._told.add(text)
+                self._logged.add(text)
             logger.log(
                 logging.WARNING if deserves_warning else logging.DEBUG,
                 "no %s connection to node %d at %s: %s",

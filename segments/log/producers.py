@@ -40,7 +40,7 @@ _BATCH = Struct("<iiqqq")
 _ADDRESS_SHIFT = 32
 
 
-class EarlierOnTheirWay(NotLeaderOrFollower):
+class EarlierBatchesPending(NotLeaderOrFollower):
     """Earlier batches are missing, but the previous leader may still hand them over. Nothing was written."""
 
 
@@ -152,7 +152,7 @@ class Producers:
 
         Raises OutOfOrderSequenceNumber for a gap (and for a repeat too old to be known), InvalidProducerEpoch for an
         epoch below the last one. A batch that follows a temporarily refused one gets the same error. Raises
-        EarlierOnTheirWay for a gap that may be filled by what another node hands over.
+        EarlierBatchesPending for a gap that may be filled by what another node hands over.
         """
         state = self._states.get(producer_id)
         if state is not None and epoch == state.epoch:
@@ -164,7 +164,9 @@ class Producers:
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
         if now_ms < self._complete_ms and base_sequence and (state is None or epoch >= state.epoch):
-            raise EarlierOnTheirWay(f"producer {producer_id}: earlier batches may still come from the previous leader")
+            raise EarlierBatchesPending(
+                f"producer {producer_id}: earlier batches may still come from the previous leader"
+            )
         if state is None:
             return None
         if now_ms - state.last_seen_ms >= self.expiration_ms:
@@ -219,7 +221,7 @@ class Producers:
         """Remember a batch that was appended. `sender` is who sent it, as `sender_id`."""
         state = self._states.get(producer_id)
         if self._refusals:
-            self._came_again(producer_id, epoch, batch.base_sequence)
+            self._note_retry(producer_id, epoch, batch.base_sequence)
         if state is None:
             state = self._add(producer_id, epoch, sender, now_ms)
         batches = state.batches
@@ -268,7 +270,7 @@ class Producers:
         """Drop all state, because the partition is gone."""
         self.restore([])
 
-    def _came_again(self, producer_id: int, epoch: int, base_sequence: int) -> None:
+    def _note_retry(self, producer_id: int, epoch: int, base_sequence: int) -> None:
         refusal = self._refusals.get(producer_id)
         if refusal is not None and (refusal.epoch != epoch or refusal.base_sequence == base_sequence):
             del self._refusals[producer_id]

@@ -17,7 +17,7 @@ from support.reading import only_partition, read_all
 from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions import handing_on
+from walrusmq.broker.partitions import controlled_shutdown
 
 LIMIT_S = 3.0
 
@@ -101,7 +101,7 @@ def test_the_others_warn_of_nothing_when_a_node_stops_in_order(
 
 
 def test_other_nodes_lead_what_is_in_use_before_a_node_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handing_on, "ROLLOVERS_S", 10.0)
+    monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
 
     async def scenario() -> None:

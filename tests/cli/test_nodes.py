@@ -129,7 +129,7 @@ def test_a_refusal_is_passed_on(capsys: pytest.CaptureFixture[str], answer: Call
 def test_what_a_node_has_left_to_hand_on_is_told_until_it_is_gone(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, answer: Callable[..., None]
 ) -> None:
-    monkeypatch.setattr("walrusmq.cli.node.ASK_AGAIN_S", 0.0)
+    monkeypatch.setattr("walrusmq.cli.node.RETRY_S", 0.0)
     left = [UnregisterBrokerResponse(error_code=60, error_message=f"{count} left") for count in (2, 2, 1)]
     answer(described(live(), DEAD), *left, UnregisterBrokerResponse())
     assert main(["node", "remove", "2", *ANY]) == 0

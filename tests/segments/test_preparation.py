@@ -15,7 +15,7 @@ from walrusmq.protocol.records.header import check_batch, set_max_timestamp
 from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.log_config import Compaction, LogConfig, TimestampType
 from walrusmq.segments.preparation import (
-    MAX_TOLD_FAULTS,
+    MAX_REPORTED_FAULTS,
     RecordsOutOfTime,
     RecordsWithoutKey,
     needs_preparation,
@@ -144,4 +144,4 @@ def test_a_header_gets_the_largest_timestamp_of_its_records_whatever_it_claimed(
 def test_of_endless_faults_the_first_are_named_and_all_are_counted() -> None:
     with pytest.raises(RecordsWithoutKey, match="5000 records") as caught:
         prepared(of_keys(*[None] * 5000), KEYED, NOW_MS)
-    assert list(caught.value.faults) == list(range(MAX_TOLD_FAULTS))
+    assert list(caught.value.faults) == list(range(MAX_REPORTED_FAULTS))

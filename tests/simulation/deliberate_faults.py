@@ -126,7 +126,7 @@ class CountsSnapshotsBeforeTheirSync(RaftNode):
 class NoPreVote(RaftNode):
     """Raises its term whenever it hears no leader."""
 
-    def _ask_beforehand(self, now_s: float) -> None:
+    def _pre_vote(self, now_s: float) -> None:
         self._campaign(now_s)
 
 

@@ -26,8 +26,8 @@ from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, encode_command
 from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
+from walrusmq.broker.partitions.peer_requests import PeerRequests
 from walrusmq.broker.partitions.rollovers import Rollovers
-from walrusmq.broker.partitions.segments_for_others import SegmentsForOthers
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import AnswerTimedOut, TransportError
@@ -114,7 +114,7 @@ class SegmentMember:
         self.led = LedPartitions(
             self.me, cluster, SETTINGS, store, rollovers, turns, self.hand_overs_type(self.ask, max_unanswered=1)
         )  # fmt: skip
-        others = SegmentsForOthers(cluster, SETTINGS, store, self.led, self.has_applied, is_leaving=lambda: False)
+        others = PeerRequests(cluster, SETTINGS, store, self.led, self.has_applied, is_leaving=lambda: False)
         self._responders = others.answers()
         self._sessions_applied, raft.on_applied = raft.on_applied, self._applied
         self._sessions_restored, raft.on_restored = raft.on_restored, self._restored

@@ -20,7 +20,7 @@ CHANNEL = "sessions"
 LEASE_S = 3.0
 MARGIN_S = 0.5
 HEARTBEAT_S = 0.1
-REGISTER_AGAIN_S = 0.5
+REGISTER_RETRY_S = 0.5
 HEARTBEAT_PATIENCE_US = 1_000 * US_PER_MS
 MAX_OUTSTANDING_HEARTBEATS = 10
 
@@ -144,7 +144,7 @@ class SessionMember:
     def _register(self, leader: int, now_s: float) -> None:
         if now_s < self._register_s:
             return
-        self._register_s = now_s + REGISTER_AGAIN_S
+        self._register_s = now_s + REGISTER_RETRY_S
         token = f"{self.node_id}.{self.node.starts}.{len(self._registrations)}"
         self._registrations[token] = now_s
         self._send(leader, Registration(self.node_id, token))

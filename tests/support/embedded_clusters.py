@@ -10,14 +10,14 @@ from unittest.mock import patch
 
 from support.embedded import PATIENCE_S, Wire, batch_of, produce, running_node, until
 
-from walrusmq.broker.cluster.others import Others
+from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 
 
-def others(node: Node) -> Others:
+def others(node: Node) -> MultiNode:
     """What deals with the other nodes, which the node has met."""
-    found = node.cluster._others
+    found = node.cluster._multi_node
     assert found is not None
     return found
 

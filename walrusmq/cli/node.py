@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 ANSWER_TIMEOUT_MS = 45_000
 """A node that is asked to remove another one may take 30 seconds."""
-ASK_AGAIN_S = 1.0
+RETRY_S = 1.0
 """How often to ask for the progress of a handover."""
 VERSION = 0
 
@@ -131,7 +131,7 @@ async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
         if answer.error_message != told:
             told = answer.error_message or ""
             click.echo(told, err=as_json)
-        await asyncio.sleep(ASK_AGAIN_S)
+        await asyncio.sleep(RETRY_S)
     if answer.error_code:
         raise Failed(answer.error_message or ErrorCode(answer.error_code).name)
 

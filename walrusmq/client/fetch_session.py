@@ -30,7 +30,7 @@ FULL = 0
 """The epoch of a request that names everything, and asks for a new session."""
 MAX_EPOCH = 2**31 - 1
 """After this epoch comes 1."""
-NOT_TOLD = -1
+NOT_SENT = -1
 
 Answer = tuple[Position, PartitionData]
 
@@ -67,10 +67,10 @@ class FetchSession:
         """Read a partition from here, or from another offset than before."""
         name, partition = position.where
         topic_id = self._metadata.topics[name].topic_id
-        offset, told_id = self._members.setdefault(position, (NOT_TOLD, topic_id))
+        offset, told_id = self._members.setdefault(position, (NOT_SENT, topic_id))
         if told_id != topic_id:
             self.remove(position)  # another topic has this name now
-            self._members[position] = NOT_TOLD, topic_id
+            self._members[position] = NOT_SENT, topic_id
         if offset != position.fetched:
             self._changed[position] = None
         self._forgotten.pop((name, topic_id, partition), None)
@@ -135,5 +135,5 @@ class FetchSession:
             name = topic.topic or self._metadata.name(topic.topic_id)
             for answer in topic.partitions:
                 position = positions.get(TopicPartition(name or "", answer.partition_index))
-                if position is not None and self._members.get(position, (NOT_TOLD, b""))[0] == position.fetched:
+                if position is not None and self._members.get(position, (NOT_SENT, b""))[0] == position.fetched:
                     yield position, answer

@@ -7,8 +7,8 @@ import logging
 from collections import OrderedDict
 from functools import partial
 
+from walrusmq.client.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.errands import Errands, guarded
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
 from walrusmq.client.fetch_session import MAX_WAIT_MS, FetchSession
 from walrusmq.client.metadata import TopicPartition
@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
 
 LEADERS = -1
 OFFSETS = -2
-"""Errands besides connecting to a node, which has the node's id."""
+"""BackgroundJobs besides connecting to a node, which has the node's id."""
 FETCHING = "fetch"
 """These requests wait at the broker, so they have a connection to each leader of their own."""
 MAX_BUFFERED_BYTES = 64 << 20
@@ -49,7 +49,7 @@ class Fetcher:
         self._sessions: dict[int, FetchSession] = {}
         self._session_of: dict[Position, FetchSession] = {}
         self._changed: dict[Position, None] = {}
-        self._errands = Errands("consumer", self._soon, self.end, partial(self.note_outage, FETCHING))
+        self._jobs = BackgroundJobs("consumer", self._soon, self.end, partial(self.note_outage, FETCHING))
         self._next_turn: asyncio.Handle | None = None
         self._safe_turn = guarded(self._turn, "consumer", self.end)
         self._change = asyncio.Event()
@@ -106,13 +106,13 @@ class Fetcher:
             self._next_turn.cancel()
         for timer, _ in self._outages.values():
             timer.cancel()
-        self._errands.cancel()
+        self._jobs.cancel()
         self.notify()
 
     async def stop(self, why: BaseException) -> None:
         """End, and wait until nothing runs any more."""
         self.end(why)
-        await self._errands.stopped()
+        await self._jobs.stopped()
 
     def notify(self) -> None:
         """Wake those who wait for a change."""
@@ -155,10 +155,10 @@ class Fetcher:
         is_known = True
         if self.positions.get(position.where) is position and position.error is None:
             if position.fetched is None:
-                self._errands.run(OFFSETS, self._find_offsets)
+                self._jobs.run(OFFSETS, self._find_offsets)
                 is_known = False
             elif (leader := self._cluster.metadata.leader(*position.where)) is None:
-                self._errands.run(LEADERS, self._find_leaders)
+                self._jobs.run(LEADERS, self._find_leaders)
                 is_known = False
             else:
                 self._check_topic(position)
@@ -211,7 +211,7 @@ class Fetcher:
     def _ask(self, node_id: int, session: FetchSession) -> None:
         connection = self._cluster.open_connection(node_id, FETCHING)
         if connection is None:
-            self._errands.run(node_id, lambda: self._connect(node_id))
+            self._jobs.run(node_id, lambda: self._connect(node_id))
             return
         session.is_asking = True
         answer = connection.send(session.request(), MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s)

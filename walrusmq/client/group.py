@@ -102,14 +102,14 @@ class Group:
             try:
                 return await self._commit_now(offsets)
             except BrokerError as error:
-                is_outrun = error.code == ErrorCode.ILLEGAL_GENERATION and self._is_outrun(generation)
+                is_outrun = error.code == ErrorCode.ILLEGAL_GENERATION and self._is_superseded(generation)
                 if error.code != ErrorCode.REBALANCE_IN_PROGRESS and not is_outrun:
                     raise
                 await backoff.wait("committing", error)
                 if (owned - self.member.owned) & offsets.keys():
                     raise
 
-    def _is_outrun(self, generation: int) -> bool:
+    def _is_superseded(self, generation: int) -> bool:
         """Whether our own join may have ended this generation while another request was on its way."""
         return self.member.generation >= 0 and (self._is_joining or generation != self.member.generation)
 
@@ -157,7 +157,7 @@ class Group:
         """Join, until the partitions of this member are settled."""
         member = self.member
         if not member.is_cooperative and not member.has_lost:
-            await self._give_back(member.owned)
+            await self._revoke(member.owned)
         while True:
             if member.has_lost:
                 await self._lose()
@@ -172,7 +172,7 @@ class Group:
             if partitions is None:
                 continue
             gone = member.owned - partitions
-            await self._give_back(gone)
+            await self._revoke(gone)
             await self._begin(partitions - member.owned)
             member.owned = partitions
             if not gone:
@@ -200,16 +200,16 @@ class Group:
         self._committed.update(committed)
         log.info("group %s: reading %s", self.member.group, ", ".join(map(str, sorted(partitions))))
         offsets = {where: committed.get(where) for where in partitions}
-        await self._reader.begin(offsets, lambda: self._tell(self._listeners.on_assigned, partitions))
+        await self._reader.begin(offsets, lambda: self._call_listener(self._listeners.on_assigned, partitions))
 
-    async def _give_back(self, partitions: Partitions) -> None:
+    async def _revoke(self, partitions: Partitions) -> None:
         """Finish what is in hand, commit it, and let others have the partitions."""
         if not partitions:
             return
         await self._reader.settle(partitions, self._rebalance_timeout_s)
         if self._auto_commit_s is not None:
             await self._commit_finished(self.commit)
-        await self._tell(self._listeners.on_revoked, partitions)
+        await self._call_listener(self._listeners.on_revoked, partitions)
         self._forget(partitions)
 
     async def _lose(self) -> None:
@@ -219,7 +219,7 @@ class Group:
         if lost:
             log.warning("group %s has given our partitions to others; joining again", member.group)
             self._reader.drop(lost)
-            await self._tell(self._listeners.on_lost, lost)
+            await self._call_listener(self._listeners.on_lost, lost)
             self._forget(lost)
 
     def _forget(self, partitions: Partitions) -> None:
@@ -228,7 +228,7 @@ class Group:
         for where in partitions:
             self._committed.pop(where, None)
 
-    async def _tell(self, listener: Listener | None, partitions: Partitions) -> None:
+    async def _call_listener(self, listener: Listener | None, partitions: Partitions) -> None:
         if listener is None:
             return
         try:

@@ -85,7 +85,7 @@ class Processor:
             if self._is_ours(position):
                 await self._handle_or_set_aside(record)
                 position.finish(record.offset)
-                self._reader.told_of_progress()
+                self._reader.notify_progress()
             lane.popleft()
             if lane:
                 self._ready.put_nowait(name)

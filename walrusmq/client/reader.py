@@ -123,7 +123,7 @@ class Reader:
         ):
             self.handled()
 
-    def told_of_progress(self) -> None:
+    def notify_progress(self) -> None:
         """A record has been handled beside others."""
         self._handled.set()
 

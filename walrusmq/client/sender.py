@@ -8,10 +8,10 @@ from collections import Counter
 from itertools import islice
 
 from walrusmq.client.accumulator import Accumulator
+from walrusmq.client.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.batch import ANONYMOUS, Batch, Identity, PartitionQueue
 from walrusmq.client.cluster import CREATION_TIMEOUT_S, FIRST_BACKOFF_S, LAST_BACKOFF_S, Cluster
 from walrusmq.client.connection import Connection
-from walrusmq.client.errands import Errands, guarded
 from walrusmq.client.errors import BrokerError, ClientError, Timeout, check
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -52,7 +52,7 @@ IDENTITY_LOST = frozenset(
 IDENTITY = -1
 LEADERS = -2
 PARTITIONS = -3
-"""Errands besides connecting to a node, which has the node's id."""
+"""BackgroundJobs besides connecting to a node, which has the node's id."""
 METADATA_AGE_S = 60.0
 """So often the producer looks whether its topics have new partitions."""
 TOPICS_AT_ONCE = 500
@@ -65,7 +65,7 @@ log = logging.getLogger("walrusmq.client")
 class Sender:
     """Sends what is ready whenever that changes. Callbacks do it, so a record costs no task.
 
-    What a queue lacks before it can be sent is an errand: the producer's identity, the leader, or a connection to it.
+    What a queue lacks before it can be sent is an job: the producer's identity, the leader, or a connection to it.
     """
 
     def __init__(
@@ -87,7 +87,7 @@ class Sender:
         self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
         """Queues that wait for a busy connection. They are kept apart, so that a turn needn't visit them."""
         self._expiry: asyncio.TimerHandle | None = None
-        self._errands = Errands("producer", self.send_now, self._end)
+        self._jobs = BackgroundJobs("producer", self.send_now, self._end)
         self._safe_turn = guarded(self._turn, "producer", self._end)
         self._change = asyncio.Event()
 
@@ -113,7 +113,7 @@ class Sender:
     async def stop(self, why: BaseException) -> None:
         """Send nothing more, and fail what is left."""
         self._end(why)
-        await self._errands.stopped()
+        await self._jobs.stopped()
 
     def _end(self, why: BaseException) -> None:
         if self.failure is not None:
@@ -122,7 +122,7 @@ class Sender:
         for handle in (self._next_turn, self._expiry):
             if handle is not None:
                 handle.cancel()
-        self._errands.cancel()
+        self._jobs.cancel()
         if self._accumulator.size_bytes:
             log.error("%d bytes of records weren't delivered: %s", self._accumulator.size_bytes, why)
         self._accumulator.fail_all(why)
@@ -196,26 +196,26 @@ class Sender:
         return self._cluster.open_connection(leader) or leader
 
     def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
-        """Run the errands for these queues and for records without one, and fail what has waited too long."""
+        """Run the jobs for these queues and for records without one, and fail what has waited too long."""
         now = self._loop.time()
         next_deadline = now + MAX_EXPIRY_S
         for topic, since in list(self._accumulator.unplaced.items()):
             deadline = since + self._accumulator.timeout_s
             if deadline <= now:
-                problem = self._errands.problems.get(LEADERS)
+                problem = self._jobs.problems.get(LEADERS)
                 self._fail_unplaced(topic, problem or self._too_late(f"no broker described topic {topic}"))
             else:
                 next_deadline = min(next_deadline, deadline)
                 self._run(LEADERS)
-        for queue, errand in lacking:
-            problem = self._errands.problems.get(errand)
+        for queue, job in lacking:
+            problem = self._jobs.problems.get(job)
             is_final = problem is not None and not problem.is_retriable
             while queue.batches and (is_final or queue.batches[0].deadline <= now):
                 batch = self._accumulator.take(queue)
                 self._fail(batch, problem or batch.problem or self._too_late(f"{queue} had no leader"))
             if queue.batches:
                 next_deadline = min(next_deadline, queue.batches[0].deadline)
-                self._run(errand)
+                self._run(job)
         if self._expiry is not None:
             self._expiry.cancel()
         self._expiry = self._loop.call_at(next_deadline, self.send_now)
@@ -225,15 +225,15 @@ class Sender:
             f"{what} within {self._accumulator.timeout_s:g} s: check the broker, or raise delivery_timeout_ms"
         )
 
-    def _run(self, errand: int) -> None:
-        if errand == IDENTITY:
-            self._errands.run(errand, self._identify)
-        elif errand == LEADERS:
-            self._errands.run(errand, self._find_leaders)
-        elif errand == PARTITIONS:
-            self._errands.run(errand, self._look_for_partitions)
+    def _run(self, job: int) -> None:
+        if job == IDENTITY:
+            self._jobs.run(job, self._identify)
+        elif job == LEADERS:
+            self._jobs.run(job, self._find_leaders)
+        elif job == PARTITIONS:
+            self._jobs.run(job, self._look_for_partitions)
         else:
-            self._errands.run(errand, lambda: self._connect(errand))
+            self._jobs.run(job, lambda: self._connect(job))
 
     async def _look_for_partitions(self) -> None:
         await asyncio.sleep(METADATA_AGE_S)
@@ -343,7 +343,7 @@ class Sender:
         if error.code == ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
             self._accumulator.split(batch)
         elif error.code in IDENTITY_LOST and not batch.may_be_stored and self._acks == ALL:
-            self._number_anew(queue)
+            self._reset_sequences(queue)
             batch.packed = None
             self._retry(batch, error)
         elif error.is_retriable:
@@ -375,12 +375,12 @@ class Sender:
     def _fail(self, batch: Batch, error: ClientError) -> None:
         """Give a batch up. To the broker, its numbers would be missing before those of later ones."""
         log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
-        self._number_anew(batch.queue)
+        self._reset_sequences(batch.queue)
         self._accumulator.fail(batch, error)
         self._notify()
         self.send_soon()
 
-    def _number_anew(self, queue: PartitionQueue) -> None:
+    def _reset_sequences(self, queue: PartitionQueue) -> None:
         """Begin again with 0, and with a new identity: the broker takes a number that it has had for a repetition."""
         if self._acks == ALL and queue.identity == self._identity:
             self._identity = None

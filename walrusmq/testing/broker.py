@@ -12,7 +12,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.testing import upkeep
+from walrusmq.testing import maintenance
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.contents import Contents, Group, Member, Span
 from walrusmq.testing.disk import TemporaryDisk
@@ -237,15 +237,15 @@ class Broker(Contents):
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""
-        self._ask(lambda node: upkeep.roll_over(node, topic))
+        self._ask(lambda node: maintenance.roll_over(node, topic))
 
     def compact(self) -> None:
         """Compact all topics with ``cleanup.policy=compact``, up to their last records."""
-        self._ask(upkeep.compact)
+        self._ask(maintenance.compact)
 
     def apply_retention(self) -> None:
         """Remove the records that exceed their topic's retention time or size."""
-        self._ask(upkeep.apply_retention)
+        self._ask(maintenance.apply_retention)
 
     def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in the broker's thread, and return its result."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-LOOK_AGAIN_S = 0.005
+POLL_S = 0.005
 """The polling interval of `Contents.wait_for`."""
 SHOWN_RECORDS = 10
 OWN_CLIENT_ID = "walrusmq-testing"
@@ -147,7 +147,7 @@ class Contents(ABC):
                 shown = [record.value for record in records[:SHOWN_RECORDS]]
                 found = f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: {shown}"
                 raise AssertionError(f"{found}; {self.summary()}{_advice()}")
-            time.sleep(LOOK_AGAIN_S)
+            time.sleep(POLL_S)
         return records
 
     def wait_for(self, condition: Callable[[], T], *, timeout: float = 10) -> T:
@@ -170,7 +170,7 @@ class Contents(ABC):
                 raise AssertionError(
                     f"still waiting after {timeout:g} s: the condition gave {last}; {self.summary()}{_advice()}"
                 ) from error
-            time.sleep(LOOK_AGAIN_S)
+            time.sleep(POLL_S)
 
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""

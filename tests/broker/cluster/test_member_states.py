@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support.embedded_clusters import others, three_nodes
 
-from walrusmq.broker.cluster.node_facts import UNKNOWN
+from walrusmq.broker.cluster.node_status import UNKNOWN
 from walrusmq.broker.metadata.commands import ResourceType, SetConfigs
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode

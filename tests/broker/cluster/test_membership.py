@@ -69,7 +69,7 @@ class FakeTransport:
 
 @pytest.fixture(autouse=True)
 def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(membership, "LOOK_EVERY_S", 0.001)
+    monkeypatch.setattr(membership, "CHECK_EVERY_S", 0.001)
 
 
 def watching(
@@ -78,7 +78,7 @@ def watching(
     """A watch, and what the node is asked itself; ``here`` is its own answer."""
     asked_here = []
 
-    async def take_in(request: JoinClusterRequest) -> JoinClusterResponse:
+    async def admit(request: JoinClusterRequest) -> JoinClusterResponse:
         asked_here.append(request)
         return here
 
@@ -88,7 +88,7 @@ def watching(
     fake: Any = node
     watch = Membership(
         fake, fake, fake, fake, transport,  # type: ignore[arg-type]
-        request=request, take_in=take_in, introduce=node.introduced.append,
+        request=request, admit=admit, introduce=node.introduced.append,
         withdraw=node.withdraw, expelled=node.expelled,
     )  # fmt: skip
     return watch, asked_here

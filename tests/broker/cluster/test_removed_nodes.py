@@ -61,7 +61,7 @@ def test_a_node_that_was_taken_out_before_it_knew_asks_and_is_told(
             await until(three.has_failed.is_set)
             assert isinstance(three.failure, RemovedFromCluster)
 
-    monkeypatch.setattr(Removal, "_let_know", without_a_word)
+    monkeypatch.setattr(Removal, "_notify_removed", without_a_word)
     asyncio.run(scenario())
 
 

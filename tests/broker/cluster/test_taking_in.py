@@ -26,7 +26,7 @@ async def answer(controller: Node, host: str, port: int, *, member: int | None =
         format_version=FORMAT_VERSION,
         feature_level=FEATURE_LEVEL,
     )
-    return ErrorCode((await others(controller).admission.take_in(request)).error_code)
+    return ErrorCode((await others(controller).admission.admit(request)).error_code)
 
 
 def address_in_log(node: Node, node_id: int) -> tuple[str, int]:
@@ -56,7 +56,7 @@ def test_nodes_that_join_at_the_same_moment_get_ids_of_their_own(tmp_path: Path)
             node_id=-1, cluster_id=None, start_id=b"start %d" % port, host="127.0.0.1", port=port,
             format_version=FORMAT_VERSION, feature_level=FEATURE_LEVEL,
         )  # fmt: skip
-        while (answer := await others(controller).admission.take_in(request)).error_code:
+        while (answer := await others(controller).admission.admit(request)).error_code:
             assert answer.error_code == ErrorCode.REQUEST_TIMED_OUT
         return answer.node_id
 

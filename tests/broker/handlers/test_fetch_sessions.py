@@ -41,9 +41,9 @@ def test_what_a_client_was_told_survives_its_change_of_offset() -> None:
     sessions = FetchSessions(10)
     session = sessions.create(named(wanted(0)), False, 0.0)
     assert session is not None
-    session.partitions["t", 0].told_high_watermark = 42
+    session.partitions["t", 0].sent_high_watermark = 42
     sessions.advance(session.id, 1, named(wanted(0, offset=7)), [], False, 1.0)
-    assert session.partitions["t", 0].told_high_watermark == 42
+    assert session.partitions["t", 0].sent_high_watermark == 42
 
 
 def test_each_epoch_is_used_once_and_wraps_to_one() -> None:

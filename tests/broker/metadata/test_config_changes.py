@@ -6,7 +6,7 @@ import pytest
 from support.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, ResourceType, SetConfigs
-from walrusmq.broker.metadata.config_changes import Change, ConfigPlanner, Operation, Wish, check_change_total
+from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.protocol.errors import ErrorCode, KafkaError, PolicyViolation
@@ -34,7 +34,7 @@ class Planning:
 
     def plan(self, kind: int, name: str, *changes: tuple[str, int, str | None], whole: bool = False) -> SetConfigs:
         planner = ConfigPlanner(self.node.image, self.settings, 1)
-        return planner.plan(Wish(kind, name, [Change(*change) for change in changes], whole))
+        return planner.plan(Alteration(kind, name, [Change(*change) for change in changes], whole))
 
     def changed(self, kind: int, name: str, *changes: tuple[str, int, str | None], whole: bool = False) -> dict:  # type: ignore[type-arg]
         return {each.name: each.value for each in self.plan(kind, name, *changes, whole=whole).configs}
@@ -198,6 +198,6 @@ def test_a_flush_interval_beside_a_given_fsync_of_batch_is_refused_since_it_woul
 
 def test_one_request_changes_only_so_much() -> None:
     change = Change("retention.ms", SET, "1")
-    check_change_total([Wish(TOPIC, "t", [change] * (MAX_RECORDS_PER_REQUEST - 1))])
+    check_change_total([Alteration(TOPIC, "t", [change] * (MAX_RECORDS_PER_REQUEST - 1))])
     with pytest.raises(PolicyViolation):
-        check_change_total([Wish(TOPIC, "t", [change] * MAX_RECORDS_PER_REQUEST)])
+        check_change_total([Alteration(TOPIC, "t", [change] * MAX_RECORDS_PER_REQUEST)])

@@ -8,7 +8,7 @@ import pytest
 from support.handler_fakes import FakeNode
 
 from walrusmq.broker.metadata.commands import ResourceType
-from walrusmq.broker.metadata.config_changes import Change, ConfigPlanner, Operation, Wish
+from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.topic_configs import log_config, validate
@@ -34,7 +34,7 @@ def test_no_codec_is_missing_where_the_extra_is_installed(value: str) -> None:
 @pytest.mark.parametrize("value", CODECS)
 def test_without_the_extra_snappy_and_zstd_are_refused_for_topics_and_nodes_by_name(value: str) -> None:
     node = FakeNode()
-    change = Wish(ResourceType.BROKER, "1", [Change("compression.type", Operation.SET, value)])
+    change = Alteration(ResourceType.BROKER, "1", [Change("compression.type", Operation.SET, value)])
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)  # type: ignore[arg-type]
     if value not in OF_EXTRA:
         validate("compression.type", value)

@@ -24,12 +24,12 @@ from walrusmq.consensus.transport.errors import (
     HelloRefused,
     IdTaken,
     InvalidHello,
+    NoCommonVersion,
     NotJoined,
     OtherCluster,
     OtherNode,
     SecretNeeded,
     StaleIncarnation,
-    VersionsDoNotMeet,
     WrongSecret,
 )
 from walrusmq.consensus.transport.framing import answer_frame, read_answer, request_frame
@@ -86,7 +86,7 @@ def test_the_highest_version_that_both_speak_is_taken() -> None:
 def test_version_ranges_that_do_not_meet_are_named(mine: tuple[int, int], theirs: tuple[int, int]) -> None:
     asks = dialer(identity(1, min_version=mine[0], max_version=mine[1]))
     error = refused(asks, Acceptor(identity(2, min_version=theirs[0], max_version=theirs[1])))
-    assert isinstance(error, VersionsDoNotMeet)
+    assert isinstance(error, NoCommonVersion)
     assert f"node 2 speaks versions {theirs[0]} to {theirs[1]}" in str(error)
     assert f"node 1 {mine[0]} to {mine[1]}" in str(error)
 

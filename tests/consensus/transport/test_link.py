@@ -70,7 +70,7 @@ def test_a_node_that_starts_later_is_found() -> None:
         with socket.create_server(("127.0.0.1", 0)) as reserved:
             free = Address(*reserved.getsockname())
         one.transport.set_peers({2: free})
-        await until(lambda: one.transport._links[2][Purpose.CONTROL]._told)
+        await until(lambda: one.transport._links[2][Purpose.CONTROL]._logged)
         other.transport = other._make(free)
         await other.start()
         await until(lambda: one.transport.is_up(2))
@@ -86,7 +86,7 @@ def test_a_node_that_is_heard_of_is_dialed_without_a_wait() -> None:
         one, other = await Node(1, times=patient).start(), await Node(2).start()
         await other.stop()
         one.meet({2: other.address})
-        await until(lambda: one.transport._links[2][Purpose.CONTROL]._told)
+        await until(lambda: one.transport._links[2][Purpose.CONTROL]._logged)
         other.transport = other._make(other.address)
         await other.start()
         other.meet({1: one.address})
@@ -364,7 +364,7 @@ def test_a_node_that_says_a_wrong_address_is_looked_for_where_it_is_known_to_be_
         await one.start()
         one.meet({2: other.address, 3: third.address})
         await until(lambda: are_linked(one, other, third))
-        assert other.transport._links[1][Purpose.CONTROL]._told_address == third.address
+        assert other.transport._links[1][Purpose.CONTROL]._announced_address == third.address
         await stop_all([one, other, third])
 
     run(story())

@@ -9,7 +9,7 @@ from walrusmq.broker.partitions.hand_overs import PASS_ON_S
 from walrusmq.broker.runtime.turns import Turns, batches
 
 if TYPE_CHECKING:
-    from walrusmq.broker.partitions.gathering import Gathering
+    from walrusmq.broker.partitions.colocation import Colocation
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.segments.partition import Partition
@@ -20,12 +20,12 @@ IN_USE_MS = 10_000
 ROLLOVERS_AT_ONCE = 50
 ROLLOVERS_S = 0.25
 """The time limit for moving partitions. The rest stay."""
-TELL_S = PASS_ON_S + 0.05
+REDIRECT_S = PASS_ON_S + 0.05
 """How long clients get to learn of the new leader. Some only learn it from the final error."""
 
 
-async def hand_on(
-    led: LedPartitions, rollovers: Rollovers, gathering: Gathering, store: SegmentStore, turns: Turns, now_ms: int
+async def move_active_partitions(
+    led: LedPartitions, rollovers: Rollovers, colocation: Colocation, store: SegmentStore, turns: Turns, now_ms: int
 ) -> None:
     """Move the active partitions to other nodes, where possible."""
     in_use = [each async for each in turns.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
@@ -39,8 +39,8 @@ async def hand_on(
         await asyncio.wait([rollovers.begin(each, "drain") for each in partitions], timeout=left_s)
     for partition in in_use:
         if partition.config.is_reserved:
-            gathering.send_now(partition)
-    await asyncio.sleep(TELL_S)
+            colocation.send_now(partition)
+    await asyncio.sleep(REDIRECT_S)
 
 
 def _may_move(partition: Partition) -> bool:

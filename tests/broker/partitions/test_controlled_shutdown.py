@@ -11,15 +11,15 @@ from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.partitions import handing_on, rollovers
+from walrusmq.broker.partitions import controlled_shutdown, rollovers
 
 
 def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
-    monkeypatch.setattr(handing_on, "ROLLOVERS_S", 10.0)
-    monkeypatch.setattr(handing_on, "TELL_S", 2.0)
+    monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
+    monkeypatch.setattr(controlled_shutdown, "REDIRECT_S", 2.0)
 
     async def scenario() -> None:
         async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:

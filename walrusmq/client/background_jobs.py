@@ -14,10 +14,10 @@ PAUSE_S = 0.1
 log = logging.getLogger("walrusmq.client")
 
 
-class Errands:
-    """Runs errands beside each other, so that a node that is gone holds up no others.
+class BackgroundJobs:
+    """Runs jobs beside each other, so that a node that is gone holds up no others.
 
-    After each, ``then`` is called: it looks whether something is still lacking, and runs the errand again. An error
+    After each, ``then`` is called: it looks whether something is still lacking, and runs the job again. An error
     that isn't a ClientError is a fault in the client, and goes to ``fail``. All others go to ``note``.
     """
 
@@ -29,28 +29,28 @@ class Errands:
         note: Callable[[ClientError], None] | None = None,
     ) -> None:
         self.problems: dict[int, ClientError] = {}
-        """Why an errand failed, until it succeeds. The latest is the last."""
+        """Why an job failed, until it succeeds. The latest is the last."""
         self._whose = whose
         self._then = then
         self._fail = fail
         self._note = note
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
-    def run(self, errand: int, work: Callable[[], Awaitable[object]]) -> None:
-        """Do this now, unless the same errand is on its way."""
-        if errand not in self._tasks:
-            self._tasks[errand] = asyncio.create_task(self._do(errand, work))
+    def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
+        """Do this now, unless the same job is on its way."""
+        if job not in self._tasks:
+            self._tasks[job] = asyncio.create_task(self._do(job, work))
 
-    async def _do(self, errand: int, work: Callable[[], Awaitable[object]]) -> None:
+    async def _do(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
         try:
             await work()
-            if self.problems.pop(errand, None):
+            if self.problems.pop(job, None):
                 log.info("the %s can go on", self._whose)
         except ClientError as error:
-            if errand not in self.problems:
+            if job not in self.problems:
                 log.warning("the %s has to wait: %s", self._whose, error)
-            self.problems.pop(errand, None)
-            self.problems[errand] = error
+            self.problems.pop(job, None)
+            self.problems[job] = error
             if self._note is not None:
                 self._note(error)
             await asyncio.sleep(PAUSE_S)
@@ -59,16 +59,16 @@ class Errands:
             self._fail(error)
             return
         finally:
-            del self._tasks[errand]
+            del self._tasks[job]
         self._then()
 
     def cancel(self) -> None:
-        """Stop all errands."""
+        """Stop all jobs."""
         for task in self._tasks.values():
             task.cancel()
 
     async def stopped(self) -> None:
-        """Wait until all errands have stopped."""
+        """Wait until all jobs have stopped."""
         if self._tasks:
             await asyncio.wait(self._tasks.values())
 

@@ -6,8 +6,8 @@ import pytest
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, MAX_COMMAND_BYTES, Entry
 from walrusmq.consensus.raft.configuration import Configuration, Member, encode_configuration
-from walrusmq.consensus.raft.soundness import fault_in
 from walrusmq.consensus.raft.types import AppendRequest, SnapshotPiece, TimeoutNow
+from walrusmq.consensus.raft.validation import fault_in
 
 MEMBERS = encode_configuration(Configuration((Member(1, "one", 1, is_voter=True),)))
 

@@ -15,7 +15,7 @@ from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, Applied
 from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.membership import Membership
-from walrusmq.broker.cluster.node_facts import NodeFacts
+from walrusmq.broker.cluster.node_status import NodeStatus
 from walrusmq.broker.cluster.peers import Peers
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
@@ -48,11 +48,11 @@ from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 
 logger = logging.getLogger("walrusmq.cluster")
 
-VOTES_GIVEN_S = 1.0
+PROMOTION_WAIT_S = 1.0
 """How long startup waits for a voter change, which needs a sync on each voter."""
 
 
-class Others:
+class MultiNode:
     """Assembles the components that talk to other nodes."""
 
     def __init__(
@@ -77,10 +77,10 @@ class Others:
         self.removal = Removal(me, clock, image, proposer, life, self.ask)
         self.membership = Membership(
             me, settings, image, proposer, self.peers.transport,
-            request=self.peers.own_request, take_in=self.admission.take_in, introduce=self.peers.introduce,
+            request=self.peers.own_request, admit=self.admission.admit, introduce=self.peers.introduce,
             withdraw=withdraw, expelled=expelled,
         )  # fmt: skip
-        self.facts = NodeFacts(
+        self.facts = NodeStatus(
             me, clock, image, proposer,
             ask=self.ask, holdings=holdings, heard_ms_ago=self.controller.heard_ms_ago,
         )  # fmt: skip
@@ -93,7 +93,7 @@ class Others:
                 DescribeMembersRequest: self.facts.answer_members,
                 DescribeNodeRequest: self.facts.answer_node,
                 ForwardProposeRequest: self._take,
-                JoinClusterRequest: self._take_in,
+                JoinClusterRequest: self._admit,
                 NodeHeartbeatRequest: self.controller.heartbeat,
                 RemoveNodeRequest: self.removal.answer,
             }
@@ -149,14 +149,14 @@ class Others:
         if isinstance(command, UnregisterNode):
             self.membership.look()
 
-    async def votes_are_given(self) -> None:
+    async def wait_for_promotion(self) -> None:
         """Wait a moment for the votes that this node's coming calls for: then the cluster survives what it should."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(VOTES_GIVEN_S):
-                while self._awaits_votes():  # noqa: ASYNC110
-                    await asyncio.sleep(VOTES_GIVEN_S / 100)
+            async with asyncio.timeout(PROMOTION_WAIT_S):
+                while self._awaits_promotion():  # noqa: ASYNC110
+                    await asyncio.sleep(PROMOTION_WAIT_S / 100)
 
-    def _awaits_votes(self) -> bool:
+    def _awaits_promotion(self) -> bool:
         log, image = self._proposer.log, self._image
         members = log.core.configuration
         able = {learner for learner in members.learners if image.is_live(learner)}
@@ -188,16 +188,16 @@ class Others:
     def _lost(self, node_id: int) -> None:
         self._applied_elsewhere.forget(node_id)
 
-    async def _take_in(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
+    async def _admit(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
         """Handle a join request, from a new node or from a member that reports its address."""
         if request.cluster_id is not None and request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't change the address of node {request.node_id}")
         log = self._proposer.log
         if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
             # the first peer will be given this node's address, so the log must have it by then
-            self.peers.look_around([(request.host, request.port)])
-            await self.admission.take_in(self.peers.own_request())
-        return await self.admission.take_in(request)
+            self.peers.find_own_address([(request.host, request.port)])
+            await self.admission.admit(self.peers.own_request())
+        return await self.admission.admit(request)
 
     async def _take(self, request: ForwardProposeRequest, peer: Peer) -> ForwardProposeResponse:
         """Handle a command that another node has forwarded."""

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 from support.embedded import Wire, create_topic, running_node
 
-from walrusmq.broker.handlers import answer_sizes, metadata
+from walrusmq.broker.handlers import metadata, response_sizes
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, check_partition_total
 from walrusmq.protocol.errors import ErrorCode
@@ -98,8 +98,8 @@ async def join(wire: Wire) -> None:
 
 @pytest.mark.parametrize("asked", KINDS, ids=[kind.api for kind in KINDS])
 def test_an_answer_ends_where_its_room_does(tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(answer_sizes, "MAX_ANSWER_STRUCTS", 500)
-    monkeypatch.setattr(answer_sizes, "MAX_ANSWER_BYTES", 1 << 20)
+    monkeypatch.setattr(response_sizes, "MAX_ANSWER_STRUCTS", 500)
+    monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
 
     async def scenario() -> None:
         async with node_with_all_of_it(tmp_path) as wire:
@@ -114,7 +114,7 @@ def test_an_answer_ends_where_its_room_does(tmp_path: Path, asked: Asked, monkey
 
 
 def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(answer_sizes, "MAX_ANSWER_BYTES", 1 << 20)
+    monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
 
     async def scenario() -> None:
         async with node_with_all_of_it(tmp_path) as wire:

@@ -8,7 +8,7 @@ from typing import Any
 
 from support.embedded import Wire, create_topic, running_node
 
-from walrusmq.broker.partitions.segments_for_others import SegmentsForOthers
+from walrusmq.broker.partitions.peer_requests import PeerRequests
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.internal import Purpose
@@ -22,7 +22,7 @@ def test_an_offered_segment_that_cannot_be_the_next_one_is_refused_and_leaves_no
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t")
-            for_others = SegmentsForOthers(
+            for_others = PeerRequests(
                 node.image, node.settings, node.store, node.led, node.cluster.has_applied, lambda: False
             )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.handlers.partition_places import Placements
+from walrusmq.broker.handlers.partition_placement import Placements
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage
 from walrusmq.protocol.errors import ErrorCode

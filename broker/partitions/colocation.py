@@ -33,7 +33,7 @@ SHORTEST_PAUSE_S = 0.01
 """The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says."""
 
 
-class Gathering:
+class Colocation:
     """Checks for segments to send every ``log.cleaner.backoff.ms``."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Gathering:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._tasks.run(self._run(), "gathering")
+        self._tasks.run(self._run(), "colocation")
 
     def send_now(self, partition: Partition) -> None:
         """Start sending the segments of a compacted partition that has just moved to another node."""

@@ -56,7 +56,7 @@ class Described(NamedTuple):
     problems: list[str]
 
 
-class NodeFacts:
+class NodeStatus:
     """Reports this node's status, and collects that of the others. Concurrent callers share one round of requests."""
 
     def __init__(

@@ -27,11 +27,11 @@ logger = logging.getLogger("walrusmq.partitions")
 
 ASKED_FOR_S = 30.0
 """The handover stops after this long without a request. Data that has already moved doesn't move back."""
-LOOK_AGAIN_S = 1.0
+POLL_S = 1.0
 ROLLOVERS_AT_ONCE = 50
 
 
-class Emptying:
+class Decommission:
     """Used on the event loop."""
 
     def __init__(
@@ -62,7 +62,7 @@ class Emptying:
         self._until_s = asyncio.get_running_loop().time() + ASKED_FOR_S
         if self._task is None or self._task.done():
             logger.info("this node is leaving the cluster: handing over its partitions and segments")
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="emptying this node")
+            self._task = asyncio.get_running_loop().create_task(self._run(), name="decommission this node")
         left = EmptyNodeResponse(problem=self._problem)
         async for _, _, partition in self._turns.each(list(self._image.partitions())):
             left.partitions_led += partition.open.leader == self._me.node_id
@@ -75,13 +75,13 @@ class Emptying:
     async def _run(self) -> None:
         while self.is_wanted:
             try:
-                await self._hand_on_led()
-                await self._hand_on_sealed()
+                await self._move_led()
+                await self._move_sealed()
             except Exception:
                 logger.exception("couldn't hand over this node's data; retrying")
-            await asyncio.sleep(LOOK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
 
-    async def _hand_on_led(self) -> None:
+    async def _move_led(self) -> None:
         """Roll this node's partitions over to other nodes."""
         led = [(topic.id, index) for topic, index, _ in self._image.partitions_led_by(self._me.node_id)]
         for keys in batches(led, ROLLOVERS_AT_ONCE):
@@ -89,7 +89,7 @@ class Emptying:
             if partitions:
                 await asyncio.wait([self._rollovers.begin(partition, "leaving") for partition in partitions])
 
-    async def _hand_on_sealed(self) -> None:
+    async def _move_sealed(self) -> None:
         """Copy the sealed segments of all partitions that others now lead."""
         me = self._me.node_id
         async for topic, index, partition in self._turns.each(list(self._image.partitions())):
@@ -97,11 +97,11 @@ class Emptying:
                 continue
             for facts in [facts for facts in partition.sealed if me in facts.members]:
                 takers = takers_of_segment(self._image, topic, partition, facts)
-                await self._hand_on(HeldSegment(topic.name, topic.id, index, facts), takers)
+                await self._move_segment(HeldSegment(topic.name, topic.id, index, facts), takers)
                 if not self.is_wanted:
                     return
 
-    async def _hand_on(self, held: HeldSegment, takers: list[int]) -> None:
+    async def _move_segment(self, held: HeldSegment, takers: list[int]) -> None:
         name = f"segment {held.facts.id} of {held.topic}-{held.index}"
         self._problem = None if takers else f"no other live node can take {name}"
         for taker in takers:

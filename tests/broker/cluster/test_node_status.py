@@ -9,7 +9,7 @@ import pytest
 from support.embedded import Wire, until
 from support.embedded_clusters import members, others, three_nodes
 
-from walrusmq.broker.cluster.node_facts import Described
+from walrusmq.broker.cluster.node_status import Described
 from walrusmq.broker.metadata.commands import UnregisterNode
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import AddLearner

@@ -14,7 +14,7 @@ MAX_ANSWER_BYTES = 1 << 26
 MAX_ANSWER_STRUCTS = 1 << 19
 
 
-class AnswerSize:
+class ResponseSize:
     """Tracks the size of one response."""
 
     __slots__ = ("_size_bytes", "_structs")

@@ -36,7 +36,7 @@ ENOUGH_FREE_BYTES = 1 << 26
 """A node with less room on its disk leads no further segments."""
 
 
-class SegmentsForOthers:
+class PeerRequests:
     """Answers other nodes. Used on the event loop."""
 
     def __init__(
