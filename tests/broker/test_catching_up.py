@@ -1,4 +1,4 @@
-"""A node whose image is replaced by a later one while it runs does what the commands between would have asked."""
+"""A running node that loads a newer snapshot acts as if it had applied the commands it skipped."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ NEW_TOPIC_ID = bytes(range(16))
 
 
 class Elsewhere:
-    """The image of the other nodes, which goes on without this one."""
+    """The other nodes' image, which advances without this node."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -48,7 +48,7 @@ class Elsewhere:
         return self.image.apply(self.image.applied_index + 1, command)
 
     def hand_over(self) -> None:
-        """Have the node take this image, as it takes a snapshot of the metadata log."""
+        """Load this image into the node, like a snapshot of the metadata log."""
         at_once(self._node._load_image(self.image.snapshot()))
 
 
@@ -61,7 +61,7 @@ def run(tmp_path: Path, scenario: Callable[[Node, Wire], Awaitable[None]], **set
     asyncio.run(running())
 
 
-def test_topics_that_came_and_went_meanwhile_are_opened_and_closed(tmp_path: Path) -> None:
+def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         gone = await create_topic(wire, "gone")
         await wire.ask(produce("gone", batch_of(b"x")), 9)
@@ -78,7 +78,7 @@ def test_topics_that_came_and_went_meanwhile_are_opened_and_closed(tmp_path: Pat
     run(tmp_path, scenario)
 
 
-def test_settings_that_changed_meanwhile_hold(tmp_path: Path) -> None:
+def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t")
         there = Elsewhere(node)
@@ -99,7 +99,7 @@ def test_settings_that_changed_meanwhile_hold(tmp_path: Path) -> None:
     run(tmp_path, scenario)
 
 
-def test_a_rollover_whose_outcome_was_unknown_is_seen_in_the_later_image(tmp_path: Path) -> None:
+def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         topic_id = await create_topic(wire, "t")
         for value in (b"a", b"b"):
@@ -131,7 +131,7 @@ def test_a_rollover_whose_outcome_was_unknown_is_seen_in_the_later_image(tmp_pat
     run(tmp_path, scenario)
 
 
-def test_a_partition_that_others_have_led_meanwhile_goes_on_behind_their_records(tmp_path: Path) -> None:
+def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         topic_id = await create_topic(wire, "t")
         await wire.ask(produce("t", batch_of(b"a")), 9)
@@ -167,7 +167,7 @@ def test_a_partition_that_others_have_led_meanwhile_goes_on_behind_their_records
     run(tmp_path, scenario)
 
 
-def test_a_group_loses_the_offsets_of_topics_that_went_meanwhile(tmp_path: Path) -> None:
+def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         gone = await create_topic(wire, "gone")
         await create_topic(wire, "kept")

@@ -1,6 +1,6 @@
-"""Random histories of a compacted topic on a disk that loses what wasn't synced: of each key the last value stays.
+"""Random histories of a compacted topic on a disk that loses unsynced data: each key keeps its last value.
 
-A failure prints its seed; `_History(folder, seed)` replays it, but for the moments at which threads run.
+A failure prints its seed. `_History(folder, seed)` replays it, except for thread timing.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ LIVES = 4
 KEYS = 8
 LONGEST_LIFE_S = 0.15
 CUT_OFF = (OSError, asyncio.IncompleteReadError, TimeoutError)
-"""What a client sees of a node that goes away."""
+"""The errors that a client gets when the node goes away."""
 
 
 class _History:
@@ -111,12 +111,12 @@ class _History:
             missed = self.model.check(await read_compacted(wire, "t"))
             if missed:
                 missed &= self.model.check(await read_compacted(wire, "t"))
-            assert not missed, "what was deleted came back"
+            assert not missed, "a deleted key came back"
         folder = node.led.by_name["t"][0].log.folder
         for facts in node.image.topics_by_name["t"].partitions[0].sealed:
             assert os.path.getsize(folder.file(facts.id, LOG, facts.generation)) >= facts.size_bytes, facts  # noqa: ASYNC240
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_no_keys_last_value_is_lost(tmp_path: Path, seed: int) -> None:
+def test_the_last_value_of_each_key_survives_crashes(tmp_path: Path, seed: int) -> None:
     asyncio.run(_History(tmp_path, seed).run())

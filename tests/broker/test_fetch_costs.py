@@ -1,4 +1,4 @@
-"""What one fetch may cost the node, however it is put together and whether or not its client reads."""
+"""The cost of a fetch is limited, whatever it asks for and whether or not its client reads."""
 
 import asyncio
 from pathlib import Path
@@ -21,7 +21,7 @@ def named(*partitions: WantedPartition) -> dict[PartitionKey, WantedPartition]:
     return {(each.topic, each.index): each for each in partitions}
 
 
-def test_of_a_partition_named_many_times_the_last_wish_counts(tmp_path: Path) -> None:
+def test_the_last_entry_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -37,7 +37,7 @@ def test_of_a_partition_named_many_times_the_last_wish_counts(tmp_path: Path) ->
     asyncio.run(scenario())
 
 
-def test_small_pieces_of_many_partitions_are_not_all_read_for_a_client_that_does_not_read(tmp_path: Path) -> None:
+def test_small_reads_of_many_partitions_are_not_all_buffered_for_a_stalled_client(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", 1000)
@@ -75,7 +75,7 @@ def test_a_session_that_grows_past_the_limit_ends(monkeypatch: pytest.MonkeyPatc
     assert sessions.create(named(*(wanted(f"t{n}") for n in range(10))), False, 3.0) is not None
 
 
-def test_a_session_keeps_no_name_that_no_topic_has() -> None:
+def test_a_session_rejects_overlong_topic_names() -> None:
     sessions = FetchSessions(5)
     assert sessions.create(named(wanted("x" * 250)), False, 0.0) is None
     session = sessions.create(named(wanted("x" * 249)), False, 0.0)

@@ -1,4 +1,4 @@
-"""What a request costs doesn't depend on how many partitions and segments there are (issue: cost stays flat)."""
+"""The cost of a request doesn't depend on the number of partitions and segments."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FEW_PARTITIONS, MANY_PARTITIONS = 10, 2000
 FEW_SEGMENTS, MANY_SEGMENTS = 1, 500
 REQUESTS = 200
 SPREAD = 200
-"""Partitions that are written to in turn: fewer than files may be open anywhere."""
+"""The number of partitions written in turn. It is below the open file limit of any system."""
 NEARLY = 1.2
 """The same within 20 %."""
 NEVER_MS = "1000000000"
@@ -30,7 +30,7 @@ NEVER_MS = "1000000000"
 async def counted_node(
     folder: Path, partitions: int = 1, **configs: str
 ) -> AsyncIterator[tuple[Node, CountedFiles, Wire]]:
-    """A node with a topic ``t``, whose disk counts."""
+    """A node with a topic ``t`` and a disk that counts its calls."""
     files = CountedFiles()
     async with running_node(folder, files=files, monitor_check_ms=NEVER_MS) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", partitions, **configs)
@@ -38,14 +38,14 @@ async def counted_node(
 
 
 async def put(wire: Wire, times: int, partitions: int = 1) -> None:
-    """Produce so many records, one request each, to the first partitions in turn."""
+    """Produce ``times`` records, one per request, to the first partitions in turn."""
     for number in range(times):
         request = produce("t", batch_of(bytes(100)), partition=number % partitions)
         assert only_partition(await wire.ask(request, 9)).error_code == 0
 
 
 async def cost_of_produce(files: CountedFiles, wire: Wire, partitions: int = 1) -> Work:
-    """The work of REQUESTS requests, made to so many partitions in turn, which have all had some before."""
+    """The cost of REQUESTS requests to the partitions in turn, after a warm-up."""
     await put(wire, 2 * partitions, partitions)
     with counted(files) as work:
         await put(wire, REQUESTS, partitions)
@@ -53,9 +53,9 @@ async def cost_of_produce(files: CountedFiles, wire: Wire, partitions: int = 1) 
 
 
 async def cost_of_reading(files: CountedFiles, wire: Wire, offset: int) -> Work:
-    """The work of REQUESTS fetches from two offsets in turn, which have been read before.
+    """The cost of REQUESTS fetches that alternate between two offsets, after a warm-up.
 
-    A consumer that asks for one offset again and again is taken for stuck there, and costs more.
+    A consumer that repeats one offset counts as stuck, which costs more.
     """
     requests = {each: fetch("t", each, partition_max_bytes=1) for each in (offset, offset + 1)}
     for request in requests.values():
@@ -74,7 +74,7 @@ def assert_same(one: Work, other: Work) -> None:
 
 
 async def seal(node: Node, wire: Wire, segments: int) -> None:
-    """Have so many sealed segments of two records each, then no more."""
+    """Create this many sealed segments of two records each, then stop rolling over."""
     await put(wire, 2 * segments)
     await no_rollover(node)
     assert len(sealed_of(node, "t")) == segments

@@ -1,7 +1,7 @@
-"""Data folders that a node left which knew of no others: they open as they are, keep all, and their log grows.
+"""Data folders from a single-node version open unchanged, keep their data, and can grow into a cluster.
 
-``tests/data/folders_of_one_node`` has a whole folder whose node was killed after records were produced and read by a
-group, and a metadata folder with 60 topics in two snapshots and the log behind them.
+``tests/data/folders_of_one_node`` has two. One is the whole folder of a node that was killed after a group had read
+some records. The other is a metadata folder with 60 topics, in two snapshots and the log after them.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def test_a_killed_nodes_folder_opens_with_its_topic_and_all_its_records(tmp_path
     run(scenario())
 
 
-def test_a_metadata_folder_with_snapshots_opens_again_and_again(tmp_path: Path) -> None:
+def test_a_metadata_folder_with_snapshots_survives_repeated_restarts(tmp_path: Path) -> None:
     async def scenario() -> None:
         folder = copy_of("compacted", tmp_path)
         for start in range(3):
@@ -88,7 +88,7 @@ class ImageMachine:
 
 
 @pytest.mark.parametrize("name", ["compacted", "killed/metadata"])
-def test_its_metadata_log_grows_to_three_members_and_keeps_all(name: str) -> None:
+def test_a_single_node_log_grows_to_three_members_without_losing_topics(name: str) -> None:
     async def scenario() -> None:
         group = LogGroup(machine=ImageMachine, snapshot_every_entries=20, log_file_bytes=1500)
         group.disks[1] = disk_with(FOLDERS / name)

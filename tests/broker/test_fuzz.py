@@ -1,4 +1,4 @@
-"""What a broker makes of requests that nobody would send: nothing, but one line and a closed connection."""
+"""Fuzzing the broker: a malformed request costs at most one log line and a closed connection."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ LINES_OF_A_LIFE = 10
 MAX_LINE_LENGTH = 500
 PATIENCE_S = 5.0
 IMPATIENCE_S = 0.1
-"""A changed fetch may wait for minutes: its client leaves earlier."""
+"""A mutated fetch may wait for minutes, so its client gives up early."""
 MAX_GROWTH_MB = 32
 SIZE_BYTES = 4
 NOT_WHOLE = ("cut off", "size", "noise")
 RESET_AT_CLOSE = struct.pack("ii", 1, 0)
-"""Thousands of connections that end in order would use up the ports."""
+"""Closing thousands of connections gracefully would use up the ports."""
 SERVED_S = 2.0
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
@@ -44,18 +44,18 @@ KINDS = (
     *["none"] * 6, *["flip"] * 4, *["set"] * 3, "cut", "insert",
     *NOT_WHOLE,
 )  # fmt: skip
-"""What is done to a frame; often little, so that it gets far."""
+"""The kinds of mutation. Most are mild, so that frames get past the first checks."""
 EXTREMES = (b"\xff" * 4, b"\x7f\xff\xff\xff", b"\0" * 4, b"\x80\0\0\0")
 SIZES = (-1, 0, 9, 10, 1 << 16, 100 << 20, (100 << 20) + 1, (1 << 31) - 1)
 
 Mutation = tuple[str, int, bytes]
-"""What is done, where, and with which bytes."""
+"""The kind, the position and the bytes to use."""
 mutations = st.tuples(st.sampled_from(KINDS), st.integers(0, 1 << 16), st.binary(min_size=1, max_size=64))
 requests = st.tuples(st.sampled_from(ROUTES), st.integers(0, 1 << 16), mutations)
 
 
 def mutated(frame: bytes, mutation: Mutation) -> bytes:
-    """The frame with one kind of damage; its size stays true unless the damage is that it doesn't."""
+    """Apply one mutation. The size prefix stays correct, unless the mutation is meant to break it."""
     kind, number, noise = mutation
     body = bytearray(frame[SIZE_BYTES:])
     place = number % len(body)
@@ -87,7 +87,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 
 
 class Healthy:
-    """A client that sends a record and reads it, time and again."""
+    """A client that repeatedly sends a record and reads it back."""
 
     def __init__(self, client: RawClient) -> None:
         self.client = client
@@ -114,9 +114,9 @@ class Attacker:
         self.answers = self.closed = self.left = 0
 
     def send(self, frame: bytes, *, is_whole: bool) -> None:
-        """Send a frame and a good one; take what comes until that is answered, the broker closes, or for too long.
+        """Send a frame followed by a valid one. Read until that is answered, the broker closes, or time runs out.
 
-        When the frame isn't whole the broker is told that there is no more.
+        An incomplete frame is followed by EOF instead.
         """
         try:
             connection = self._connect()
@@ -143,7 +143,7 @@ class Attacker:
         return self._connection
 
     def _receive(self) -> bytes:
-        """An answer without its size; nothing when the broker has closed."""
+        """Read a response without its size prefix. It is empty if the broker has closed."""
         prefix = self._stream.read(SIZE_BYTES)
         if len(prefix) < SIZE_BYTES:
             return b""
@@ -164,12 +164,12 @@ def make_topic(client: RawClient, name: str) -> bytes:
     return topic_id
 
 
-def test_thousands_of_requests_hurt_nobody(broker: BrokerProcess) -> None:
+def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess) -> None:
     with RawClient(broker.bootstrap) as client:
         make_topic(client, "healthy")
         maker = RandomRequests(make_topic(client, "t"))
         healthy, attacker = Healthy(client), Attacker(broker)
-        for seed, (key, version) in enumerate(ROUTES):  # what is loaded and compiled once is no growth
+        for seed, (key, version) in enumerate(ROUTES):  # warm up imports and codecs first
             attacker.send(maker.frame(key, version, seed), is_whole=True)
         before_mb = broker.memory_mb()
 
@@ -187,7 +187,7 @@ def test_thousands_of_requests_hurt_nobody(broker: BrokerProcess) -> None:
         growth_mb = broker.memory_mb() - before_mb
     print(f"{attacker.answers} answers, {attacker.closed} closed, {attacker.left} left; {growth_mb:.1f} MB more")
     assert growth_mb < MAX_GROWTH_MB
-    assert attacker.answers > EXAMPLES * FRAMES_EACH / 4, "most of it was thrown away unread"
+    assert attacker.answers > EXAMPLES * FRAMES_EACH / 4, "too few requests reached a handler"
     assert broker.stop() == 0
     lines = broker.log_text().splitlines()
     assert [line for line in lines if "level=error" in line or "Traceback" in line] == []

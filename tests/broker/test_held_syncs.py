@@ -1,4 +1,4 @@
-"""A disk that is slow to sync: nothing that isn't on it is answered or shown, everything comes in order once it is."""
+"""While a sync is blocked, no unsynced record is acknowledged or visible. Afterwards they all arrive in order."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from walrusmq.protocol.records.batch import Producer
 
 LATEST = -1
 ROUND_TRIPS = 20
-"""Whatever could leave while others are served so often has left."""
+"""After this many round trips, any response that was ready has been sent."""
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 
 
@@ -34,7 +34,7 @@ HELLO = ApiVersionsRequest(client_software_name="test", client_software_version=
 async def node_on_a_disk(
     folder: Path, fsync: str = "batch", **configs: Any
 ) -> AsyncIterator[tuple[Node, CrashDisk, Wire]]:
-    """A node with a topic ``t`` on a disk that can be held, and a connection to it for whoever looks on."""
+    """A node with a topic ``t``, a disk that can be paused, and a connection for an observer."""
     disk = CrashDisk(folder)
     async with running_node(folder, files=disk, fsync=fsync) as node, await Wire.to(node) as observer:
         await create_topic(observer, "t", 2, **configs)
@@ -42,14 +42,14 @@ async def node_on_a_disk(
 
 
 async def latest(wire: Wire, topic: str = "t") -> int:
-    """The offset at which a consumer that begins now would wait."""
+    """The latest offset, where a new consumer would start."""
     wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
     offset: int = only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]), 7)).offset
     return offset
 
 
 async def sees_nothing(observer: Wire) -> None:
-    """Have others served for a while: none of them sees a record of ``t-0``."""
+    """Assert over several round trips that no record of ``t-0`` is visible."""
     for _ in range(ROUND_TRIPS):
         data = only_partition(await observer.ask(fetch("t", 0), 12))
         assert (data.error_code, data.high_watermark, data.last_stable_offset, found_in(data)) == (0, 0, 0, [])
@@ -82,7 +82,7 @@ def test_long_produce_requests_are_appended_in_order_without_waiting_for_each_ot
 
 @pytest.mark.parametrize(("fsync", "configs"), [("batch", {}), ("never", {"flush_messages": "1"})])
 @pytest.mark.parametrize("acks", [1, -1])
-def test_nothing_is_answered_or_shown_before_it_is_synced_then_all_comes_in_order(
+def test_records_are_only_acknowledged_and_visible_after_their_sync(
     tmp_path: Path, acks: int, fsync: str, configs: dict[str, str]
 ) -> None:
     async def scenario() -> None:
@@ -102,7 +102,7 @@ def test_nothing_is_answered_or_shown_before_it_is_synced_then_all_comes_in_orde
     asyncio.run(scenario())
 
 
-def test_acks_0_waits_for_nothing_and_is_shown_no_sooner_than_others(tmp_path: Path) -> None:
+def test_acks_0_does_not_block_but_is_only_visible_after_the_sync(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
             with disk.held("fdatasync"):
@@ -137,7 +137,7 @@ def test_a_waiting_fetch_is_woken_by_the_sync_not_by_the_append(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_repeat_is_not_answered_before_its_original_is_synced(tmp_path: Path) -> None:
+def test_a_retry_is_not_acknowledged_before_the_original_is_synced(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with (
             node_on_a_disk(tmp_path) as (node, disk, observer),
@@ -177,7 +177,7 @@ def test_a_request_is_answered_once_its_last_partition_is_synced(tmp_path: Path)
     asyncio.run(scenario())
 
 
-def test_a_request_that_waits_longer_than_it_allows_is_told_that_its_outcome_is_unknown(tmp_path: Path) -> None:
+def test_a_request_that_times_out_during_the_sync_is_still_stored(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
             with disk.held("fdatasync"):
@@ -190,12 +190,12 @@ def test_a_request_that_waits_longer_than_it_allows_is_told_that_its_outcome_is_
     asyncio.run(scenario())
 
 
-def test_a_timeout_of_zero_leaves_the_disk_its_time(tmp_path: Path) -> None:
-    """Kafka's timeout is for other replicas."""
+def test_a_timeout_of_zero_still_waits_for_the_sync(tmp_path: Path) -> None:
+    """In Kafka, the timeout only applies to other replicas."""
 
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, _), await Wire.to(node) as wire:
-            for offset in range(4):  # the later ones take the short way of repeated requests
+            for offset in range(4):  # all but the first take the fast path for repeated requests
                 with disk.held("fdatasync"):
                     answer = asyncio.create_task(wire.ask(produce("t", batch_of(b"x"), timeout_ms=0), 9))
                     looked_at_deadlines_s = time.monotonic() + 2 * DEADLINE_GRAIN_S
@@ -206,7 +206,7 @@ def test_a_timeout_of_zero_leaves_the_disk_its_time(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_topic_is_neither_answered_nor_shown_before_the_metadata_log_has_it(tmp_path: Path) -> None:
+def test_a_new_topic_is_only_acknowledged_and_visible_after_the_metadata_sync(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
             with disk.held("fdatasync"):
@@ -222,7 +222,7 @@ def test_a_topic_is_neither_answered_nor_shown_before_the_metadata_log_has_it(tm
     asyncio.run(scenario())
 
 
-def test_many_connections_share_the_syncs_that_follow(tmp_path: Path) -> None:
+def test_many_connections_share_a_few_syncs(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, _):
             wires = [await Wire.to(node) for _ in range(32)]

@@ -1,4 +1,4 @@
-"""Whose data folder it is, through ``walrusmq serve``: adopted when nothing is said, never mistaken."""
+"""The ids of a data folder, through ``walrusmq serve``: used by default, and checked when given."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """A stopped broker's folder, of node 7 in a cluster with a name, with one record in ``t``."""
+    """The folder of a stopped broker with known ids and one record in ``t``."""
     broker = BrokerProcess(tmp_path / "first", {"node.id": NODE_ID, "cluster.id": CLUSTER_ID}).start()
     with RawClient(broker.bootstrap) as client:
         topic = MetadataRequestTopic(name="t")
@@ -40,7 +40,7 @@ def identity(broker: BrokerProcess) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("given", [{}, {"node.id": NODE_ID}, {"cluster.id": CLUSTER_ID}])
-def test_a_start_that_says_less_or_the_same_goes_on_as_before(
+def test_stored_ids_are_used_if_the_given_ones_are_absent_or_equal(
     folder: Path, tmp_path: Path, given: dict[str, object]
 ) -> None:
     broker = BrokerProcess(tmp_path / "next", {"data.dir": folder, **given}).start()
@@ -51,7 +51,7 @@ def test_a_start_that_says_less_or_the_same_goes_on_as_before(
 @pytest.mark.parametrize(
     ("setting", "stored", "given"), [("node.id", NODE_ID, 8), ("cluster.id", CLUSTER_ID, OTHER_CLUSTER_ID)]
 )
-def test_another_id_stops_the_start_with_both_values_and_the_ways_out_and_harms_nothing(
+def test_an_id_mismatch_fails_the_start_and_leaves_the_folder_intact(
     folder: Path, tmp_path: Path, setting: str, stored: object, given: object
 ) -> None:
     broker = BrokerProcess(tmp_path / "other", {"data.dir": folder, setting: given})
@@ -66,7 +66,7 @@ def test_another_id_stops_the_start_with_both_values_and_the_ways_out_and_harms_
     assert again.stop() == 0
 
 
-def test_a_new_folder_gets_an_id_of_its_own_that_stays(tmp_path: Path) -> None:
+def test_a_new_folder_gets_ids_that_survive_a_restart(tmp_path: Path) -> None:
     broker = BrokerProcess(tmp_path)
     found = set()
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""Random histories of the cluster image: it always agrees with itself, and a snapshot is as good as the history."""
+"""Random histories of the cluster image: it stays consistent, and a snapshot is equivalent to a replay."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ TOPICS = st.integers(1, 4)
 
 
 class Histories(RuleBasedStateMachine):
-    """Three images take the same commands: one all along, one restored now and then, one replayed at the end."""
+    """Three images get the same commands: one stays live, one is restored at times, one is replayed at the end."""
 
     def __init__(self) -> None:
         super().__init__()

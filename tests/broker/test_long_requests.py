@@ -30,19 +30,19 @@ from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupReq
 from walrusmq.protocol.records.compression import Codec
 
 LONGEST_TURN_S = 0.02
-#: A tenth of what a request may have. What takes 2 µs for each without a pause is too long already.
+#: A tenth of the limit for a request. Even 2 µs per element is too long without a pause.
 ELEMENTS = 12_000
 PARTITIONS = 500
-#: With their topic they are as much as one request creates.
+#: The most that one request can create, since the topic counts too.
 MOST_PARTITIONS = MAX_RECORDS_PER_REQUEST - 1
 LONG_BATCH_BYTES = 64_000_000
-#: Other processes can make one try slow, even by the time that this thread itself has worked.
+#: Other processes can slow down one attempt, even in thread CPU time.
 TRIES = 3
 PORTS = ["listen_address", pytest.param("gateway_address", marks=pytest.mark.soak)]
 
 
 class MeasuredLoop(asyncio.SelectorEventLoop):
-    """Knows the longest of its turns, by the time that its thread has worked."""
+    """Tracks its longest iteration, in thread CPU time."""
 
     longest_s = 0.0
 
@@ -53,7 +53,7 @@ class MeasuredLoop(asyncio.SelectorEventLoop):
 
 
 def ask(address: tuple[str, int], frame: bytes) -> None:
-    """Send a frame and read what is answered, on a thread."""
+    """Send a frame and read the response. This runs in a thread."""
     with socket.create_connection(address, 60) as connection:
         connection.sendall(frame)
         with connection.makefile("rb") as answers:
@@ -66,14 +66,14 @@ def ask(address: tuple[str, int], frame: bytes) -> None:
 
 @pytest.fixture(autouse=True)
 def _no_garbage_collection() -> Iterator[None]:
-    """It takes as long as the tests before have left objects."""
+    """The cost of a collection depends on how many objects earlier tests left."""
     gc.disable()
     yield
     gc.enable()
 
 
 async def longest_turn_s(asking: Awaitable[Any]) -> float:
-    """Wait for something, and say how long the longest turn was meanwhile."""
+    """Await something, and return the longest loop iteration in that time."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, MeasuredLoop)
     await asyncio.sleep(0)
@@ -107,7 +107,7 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None
 
 @pytest.mark.parametrize("port", PORTS)
 def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, port: str) -> None:
-    """However long, it is neither copied nor written by the loop."""
+    """The loop neither copies nor writes the field, however long it is."""
     protocol = JoinGroupRequestProtocol(name="range", metadata=bytes(MAX_OTHER_REQUEST_BYTES - 1000))
     join = JoinGroupRequest(
         group_id="g", session_timeout_ms=10_000, member_id="", protocol_type="consumer", protocols=[protocol]
@@ -134,7 +134,7 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
     assert max(longest_s.values()) <= LONGEST_TURN_S, longest_s
 
 
-def test_showing_a_batch_that_unpacks_to_much_holds_nobody_up(tmp_path: Path) -> None:
+def test_showing_a_highly_compressed_batch_does_not_block_the_event_loop(tmp_path: Path) -> None:
     async def scenario() -> float:
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -149,7 +149,7 @@ def test_showing_a_batch_that_unpacks_to_much_holds_nobody_up(tmp_path: Path) ->
         assert runner.run(scenario()) <= LONGEST_TURN_S
 
 
-def test_creating_and_deleting_as_many_partitions_as_one_request_may_holds_nobody_up(tmp_path: Path) -> None:
+def test_creating_and_deleting_the_largest_topic_does_not_block_the_event_loop(tmp_path: Path) -> None:
     async def scenario() -> list[float]:
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             created = [await longest_turn_s(create_topic(wire, f"t{each}", MOST_PARTITIONS)) for each in range(TRIES)]
@@ -163,7 +163,7 @@ def test_creating_and_deleting_as_many_partitions_as_one_request_may_holds_nobod
         assert max(runner.run(scenario())) <= LONGEST_TURN_S
 
 
-def test_no_step_of_taking_or_loading_a_snapshot_of_a_large_cluster_is_long() -> None:
+def test_a_large_snapshot_is_saved_and_loaded_in_short_steps() -> None:
     image = ClusterImage()
     image.apply(1, RegisterNode(node_id=1))
     for each in range(3):

@@ -1,4 +1,4 @@
-"""Every text in every request at its longest: it is taken or refused, and what was taken can be told to others."""
+"""Every string in every request at maximum length: it gets a response, and doesn't break later responses."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from walrusmq.protocol.schema import Field, is_declared, schema_of
 
 LONGEST = "x" * MAX_STRING_BYTES
 PRODUCE = 0
-#: What gets a request beyond the first checks; other fields have their defaults, arrays one element.
+#: Values that get a request past the first checks. Other fields have defaults, and arrays one element.
 SENSIBLE: dict[str, Any] = {
     "acks": -1,
     "committed_leader_epoch": -1,
@@ -48,7 +48,7 @@ Place = tuple[str, ...]
 
 
 def texts_of(cls: type, version: int) -> Iterator[Place]:
-    """Where a message of a version has texts: the names of the fields on the way to each."""
+    """The path of field names to each string in this version of a message."""
     for each in schema_of(cls).fields:
         if version not in each.versions:
             continue
@@ -60,7 +60,7 @@ def texts_of(cls: type, version: int) -> Iterator[Place]:
 
 
 def with_longest(cls: type, version: int, place: Place) -> Any:
-    """A message with one text at its longest."""
+    """A message with one string at maximum length."""
 
     def value(each: Field) -> Any:
         is_on_the_way = each.name == place[0] if place else False
@@ -79,7 +79,7 @@ def with_longest(cls: type, version: int, place: Place) -> Any:
 
 
 @pytest.mark.parametrize("which", [min, max])
-def test_the_longest_texts_are_answered_and_hide_nothing_from_others(
+def test_maximum_length_strings_are_handled_and_do_not_break_listings(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, which: Any
 ) -> None:
     async def scenario() -> None:

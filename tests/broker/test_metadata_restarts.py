@@ -1,4 +1,4 @@
-"""The cluster image over restarts of its metadata log, as the original's probes tried them."""
+"""The cluster image survives restarts of its metadata log."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def run(scenario: Awaitable[None]) -> None:
     asyncio.run(bounded())
 
 
-def test_the_same_folder_starts_again_and_again(tmp_path: Path) -> None:
-    """The original's third start exited, and its fourth came up empty."""
+def test_the_same_folder_survives_twenty_restarts(tmp_path: Path) -> None:
+    """Each start appends to the log that the previous ones wrote."""
 
     async def scenario() -> None:
         metadata = await started(tmp_path / "metadata")
@@ -51,8 +51,8 @@ def test_the_same_folder_starts_again_and_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("count", [1000, 4000, 7000])
-def test_any_number_of_topics_is_there_after_a_restart(tmp_path: Path, count: int) -> None:
-    """At 7000 the original exited for good: its snapshot at 5000 entries was in memory only."""
+def test_thousands_of_topics_survive_a_restart(tmp_path: Path, count: int) -> None:
+    """The largest count is enough to trigger a snapshot, which must reach the disk."""
 
     async def scenario() -> None:
         metadata = await started(tmp_path / "metadata")
@@ -69,8 +69,8 @@ def test_any_number_of_topics_is_there_after_a_restart(tmp_path: Path, count: in
     run(scenario())
 
 
-def test_5500_rollovers_of_one_entry_are_there_after_a_restart(tmp_path: Path) -> None:
-    """The original exited for good here too, with 57 GB of reserved space."""
+def test_5500_rollovers_survive_a_restart(tmp_path: Path) -> None:
+    """The metadata folder must also stay small."""
 
     async def scenario() -> None:
         metadata = await started(tmp_path / "metadata")
@@ -95,7 +95,7 @@ def test_5500_rollovers_of_one_entry_are_there_after_a_restart(tmp_path: Path) -
 
 
 def test_rollovers_proposed_at_once_by_many_writers_seal_each_segment_once(tmp_path: Path) -> None:
-    """Each writer of the original that passed the limit proposed its own, and each was applied."""
+    """Every writer that passes the limit may propose the rollover, but only one proposal may apply."""
 
     async def scenario() -> None:
         metadata = await started(tmp_path / "metadata")
@@ -166,7 +166,7 @@ asyncio.run(write())
 """
 
 
-def test_a_sigkill_at_any_moment_loses_no_answered_command(tmp_path: Path) -> None:
+def test_a_sigkill_at_any_moment_loses_no_acknowledged_command(tmp_path: Path) -> None:
     tests = Path(__file__).parents[1]
     script = tmp_path / "writer.py"
     script.write_text(WRITER)
@@ -187,7 +187,7 @@ def test_a_sigkill_at_any_moment_loses_no_answered_command(tmp_path: Path) -> No
 
 
 def assert_topics(folder: Path, answered: int) -> None:
-    """Every answered topic is there, and at most the three of the proposals that were cut off besides."""
+    """Assert that all acknowledged topics exist, plus at most the three that were in flight."""
 
     async def scenario() -> None:
         metadata = await started(folder)

@@ -1,4 +1,4 @@
-"""A node as an object in a running loop: started and stopped at will, beside others, leaving nothing behind."""
+"""A Node in a running event loop: it starts and stops at any time, next to other nodes, without leaks."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 
 STARTS = 100
 START_S = 0.150
-"""Three times what is promised: the machines of CI share their disks."""
+"""Three times the documented time, because CI machines share their disks."""
 FEWEST_SUSPENSIONS = 4
 """A start waits at least for the metadata log, for both of its ports, and for its registration."""
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 
 
 async def live(folder: Path) -> None:
-    """A short life with something of everything: a topic, a record there and back, a page."""
+    """Start a node, use a topic, produce and fetch a record, read a page, and stop."""
     async with running_node(folder) as node, await Wire.to(node) as wire:
         await wire.ask(MetadataRequest(topics=None), 12)
         if "t" not in node.image.topics_by_name:
@@ -71,14 +71,14 @@ def test_a_stopped_node_is_not_kept_in_memory(tmp_path: Path) -> None:
         await node.stop()
         gone = weakref.ref(node)
         del node
-        await asyncio.sleep(node_module.DEADLINE_GRAIN_S)  # a cancelled timer is kept until its time
+        await asyncio.sleep(node_module.DEADLINE_GRAIN_S)  # the loop keeps a cancelled timer until it is due
         gc.collect()
         assert gone() is None
 
     asyncio.run(scenario())
 
 
-def test_a_start_in_a_running_process_takes_a_blink(tmp_path: Path) -> None:
+def test_a_warm_start_is_fast(tmp_path: Path) -> None:
     async def scenario() -> list[float]:
         await live(tmp_path / "warm")
         took = []
@@ -95,7 +95,7 @@ def test_a_start_in_a_running_process_takes_a_blink(tmp_path: Path) -> None:
     assert median_s < START_S
 
 
-def test_several_nodes_live_in_one_process_each_with_its_own_topics(tmp_path: Path) -> None:
+def test_nodes_in_one_process_have_separate_topics(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with (
             running_node(tmp_path / "a") as first,
@@ -114,7 +114,7 @@ def test_several_nodes_live_in_one_process_each_with_its_own_topics(tmp_path: Pa
     asyncio.run(scenario())
 
 
-def test_a_node_beside_another_goes_on_when_that_one_stops(tmp_path: Path) -> None:
+def test_stopping_one_node_does_not_affect_another(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path / "a") as stays:
             async with running_node(tmp_path / "b"):
@@ -125,7 +125,7 @@ def test_a_node_beside_another_goes_on_when_that_one_stops(tmp_path: Path) -> No
     asyncio.run(scenario())
 
 
-def test_a_second_node_on_the_same_folder_is_refused_and_the_first_goes_on(tmp_path: Path) -> None:
+def test_a_second_node_on_the_same_folder_is_refused_and_the_first_keeps_running(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             with pytest.raises(FolderInUse, match="this very process"):
@@ -137,7 +137,7 @@ def test_a_second_node_on_the_same_folder_is_refused_and_the_first_goes_on(tmp_p
 
 
 @pytest.mark.parametrize("setting", ["listen", "http_listen", "gateway_listen"])
-def test_a_start_that_fails_leaves_nothing_and_the_folder_can_be_used(tmp_path: Path, setting: str) -> None:
+def test_a_failed_start_leaks_nothing_and_releases_the_folder(tmp_path: Path, setting: str) -> None:
     async def scenario() -> None:
         await live(tmp_path)
         with socket.create_server(("127.0.0.1", 0)) as holder:
@@ -188,7 +188,7 @@ def test_a_node_may_be_stopped_twice_and_without_a_start(tmp_path: Path) -> None
     asyncio.run(scenario())
 
 
-def test_a_restart_keeps_ids_and_data_and_registers_anew(tmp_path: Path) -> None:
+def test_a_restart_keeps_ids_and_data_and_gets_a_new_incarnation(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t", 3)
@@ -203,7 +203,7 @@ def test_a_restart_keeps_ids_and_data_and_registers_anew(tmp_path: Path) -> None
     asyncio.run(scenario())
 
 
-def test_a_stop_answers_what_is_in_work(tmp_path: Path) -> None:
+def test_a_stop_answers_requests_in_flight(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         node = Node(settings(tmp_path), files=disk)
@@ -242,9 +242,7 @@ def test_a_stop_answers_waiting_fetches_at_once(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_stop_waits_only_so_long_for_a_client_that_does_not_read(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stop_gives_up_on_a_client_that_does_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "STOP_GRACE_S", 0.2)
 
     async def scenario() -> None:
@@ -283,7 +281,7 @@ def test_a_node_that_lost_its_disk_can_still_be_stopped(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_second_start_is_refused_and_the_node_goes_on(tmp_path: Path) -> None:
+def test_a_node_cannot_be_started_twice(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             with pytest.raises(RuntimeError, match="create a new Node"):
@@ -296,7 +294,7 @@ def test_a_second_start_is_refused_and_the_node_goes_on(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_stopping_takes_no_further_connections(tmp_path: Path) -> None:
+def test_a_stopped_node_refuses_connections(tmp_path: Path) -> None:
     async def scenario() -> None:
         node = Node(settings(tmp_path))
         await node.start()
@@ -309,7 +307,7 @@ def test_stopping_takes_no_further_connections(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_life_without_trouble_logs_nothing_above_info(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_normal_run_logs_nothing_above_info(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     asyncio.run(live(tmp_path))
     asyncio.run(live(tmp_path))
     assert [record.getMessage() for record in caplog.records if record.levelno > logging.INFO] == []

@@ -1,6 +1,6 @@
-"""Random histories of a node on a disk that loses what wasn't synced: what was acknowledged stays, once, in order.
+"""Random histories of a node on a disk that loses unsynced data: acknowledged records stay, once and in order.
 
-A failure prints its seed; `_History(folder, seed)` replays it, but for the moments at which threads run.
+A failure prints its seed. `_History(folder, seed)` replays it, except for thread timing.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ pytestmark = pytest.mark.slow
 SEEDS = seeds(80, 200, 1613, 2011, 2113)
 LIVES = 2
 WINDOW = 5
-"""Requests that an idempotent producer has unanswered at a time, as the clients do it."""
+"""The number of requests that an idempotent producer has in flight, as in real clients."""
 RETRY_S = 0.01
 TROUBLES = ("full", "broken metadata", "broken write", "broken sync")
 CUT_OFF = (OSError, asyncio.IncompleteReadError, TimeoutError)
-"""What a client sees of a node that goes away."""
+"""The errors that a client gets when the node goes away."""
 
 
 class _Partition:
@@ -56,7 +56,7 @@ class _Partition:
 
 
 class _Client:
-    """One producer of one partition; it numbers its records and, if idempotent, insists on each of them."""
+    """A producer for one partition. It numbers its records and, if idempotent, retries until each is stored."""
 
     def __init__(self, name: bytes, partition: int, acks: int, producer_id: int | None) -> None:
         self.name = name
@@ -65,7 +65,7 @@ class _Client:
         self.producer_id = producer_id
         self.sequence = 0
         self.is_known = producer_id is None
-        """Whether the partition has had a batch of it: one that it doesn't know may begin with any of several."""
+        """Whether the partition knows this producer. An unknown one may start at any sequence number."""
         self.unsettled: deque[tuple[int, list[bytes]]] = deque()
         """Sequence and values of the batches without an acknowledgement, oldest first."""
 
@@ -79,7 +79,7 @@ class _Client:
         self.sequence += count
 
     async def settle(self, wire: Wire, model: _Partition) -> None:
-        """Send what is unsettled, and again what an idempotent producer got an error for."""
+        """Send the unacknowledged batches. An idempotent producer retries after errors."""
         while self.unsettled:
             window = list(self.unsettled)[: WINDOW if self.is_known else 1]
             for sequence, values in window:
@@ -158,7 +158,7 @@ class _History:
             self.disk.power_on()
 
     async def _traffic(self, troubles: tuple[str, ...]) -> None:
-        """All clients at once, some of them cut off in the middle by what ends the life."""
+        """Run all clients at once. The stop or crash may interrupt some of them."""
         for client in self.clients:
             if client.producer_id is None:
                 client.unsettled.clear()
@@ -175,7 +175,7 @@ class _History:
         self.disk.heal()
 
     async def _wait(self, working: list[asyncio.Task[None]]) -> None:
-        """Until all is done, for a moment only, or until the power goes."""
+        """Wait until the clients finish, a random timeout expires, or the power fails."""
         patience_s = self.chance.choice([PATIENCE_S, PATIENCE_S, self.chance.random() * 0.02])
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(patience_s):
@@ -188,7 +188,7 @@ class _History:
                 await client.settle(wire, self.partitions[client.partition])
 
     async def _trouble(self, troubles: tuple[str, ...]) -> None:
-        """What a disk may do beside dying."""
+        """Inject disk faults other than a power loss."""
         for _ in range(self.chance.randint(0, 3)):
             await asyncio.sleep(self.chance.random() * 0.003)
             match self.chance.choice(troubles):
@@ -204,7 +204,7 @@ class _History:
                     self.disk.fail("pwrite", errno.EIO, path="/topics/")
 
     async def _check_all(self) -> None:
-        """All is there; and what idempotent producers were not told of, they can still get told."""
+        """Check that nothing is lost, and that idempotent producers can still finish their retries."""
         async with self._up():
             await self._check(self.node)
             for client in self.clients:
@@ -228,13 +228,11 @@ class _History:
                 image = node.image.topics_by_name["t"].partitions[index]
                 for sealed in image.sealed:
                     readable = sum(sealed.first_offset <= offset < sealed.end_offset for offset, _ in found)
-                    assert readable == sealed.end_offset - sealed.first_offset, "a sealed count is what can be read"
+                    assert readable == sealed.end_offset - sealed.first_offset, "a sealed count matches the records"
                 assert node.led.by_name["t"][index].log_end_offset == len(found)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_node_that_crashes_loses_and_doubles_nothing(
-    tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_crashes_lose_and_duplicate_nothing(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rollovers, "RETRY_S", RETRY_S)
     asyncio.run(_History(tmp_path, seed).run())

@@ -1,4 +1,4 @@
-"""A disk that is full or broken, seen over the wire: a clear error, readable throughout, and well again by itself."""
+"""A full or broken disk over the wire: writes get a clear error, reads keep working, and the node recovers."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ async def node_on(disk: CrashDisk, folder: Path, **given: Any) -> AsyncIterator[
 
 
 async def put(wire: Wire, value: bytes = VALUE, *, partition: int = 0, **of_batch: Any) -> tuple[int, int]:
-    """Produce one record to ``t``: error code and base offset."""
+    """Produce one record to ``t``. Return the error code and the base offset."""
     batch = batch_of(value, **of_batch)
     part = only_partition(await wire.ask(produce("t", batch, partition=partition), 9))
     return part.error_code, part.base_offset
 
 
 async def fill(wire: Wire) -> int:
-    """Produce to ``t`` until the disk is full: how many records were acknowledged."""
+    """Produce to ``t`` until the disk is full. Return the number of acknowledged records."""
     for count in range(MAX_BATCHES):
         error, offset = await put(wire)
         if error:
@@ -84,12 +84,12 @@ def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(
         async with node_on(disk, tmp_path) as (_, wire):
             assert await read_all(wire, "t") == [(offset, VALUE) for offset in range(count + 1)]
         errors = [record for record in caplog.records if record.levelno >= logging.ERROR]
-        assert len(errors) == 1, "said once"
+        assert len(errors) == 1, "logged once"
 
     asyncio.run(scenario())
 
 
-def test_a_disk_with_room_again_makes_the_node_ready_before_anybody_writes(tmp_path: Path) -> None:
+def test_the_node_is_ready_again_as_soon_as_the_disk_has_space(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (node, wire):
@@ -103,7 +103,7 @@ def test_a_disk_with_room_again_makes_the_node_ready_before_anybody_writes(tmp_p
     asyncio.run(scenario())
 
 
-def test_a_metadata_log_that_can_be_written_again_makes_the_node_ready_before_anybody_asks(tmp_path: Path) -> None:
+def test_the_node_is_ready_again_as_soon_as_the_metadata_log_is_writable(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path, monitor_check_ms=10) as (node, wire):
@@ -128,7 +128,7 @@ def test_a_deleted_topic_makes_room_for_others(tmp_path: Path) -> None:
                 await wire.ask(produce("filler", batch_of(VALUE)), 9)
             disk.room = FULL
             count = await fill(wire)
-            disk.room = FULL  # a little is left in any case: the metadata log needs it
+            disk.room = FULL  # the metadata log needs some space
             answer = await wire.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="filler")], timeout_ms=10_000), 6)
             assert answer.responses[0].error_code == 0
             assert await put(wire) == (0, count)
@@ -136,7 +136,7 @@ def test_a_deleted_topic_makes_room_for_others(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_topic_cant_be_made_on_a_full_disk_and_can_once_there_is_room(tmp_path: Path) -> None:
+def test_creating_a_topic_fails_on_a_full_disk_and_works_once_there_is_space(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         topic = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
@@ -158,7 +158,7 @@ def test_a_topic_cant_be_made_on_a_full_disk_and_can_once_there_is_room(tmp_path
     asyncio.run(scenario())
 
 
-def test_a_write_that_fails_once_is_refused_and_the_next_follows_without_a_gap(tmp_path: Path) -> None:
+def test_a_failed_write_leaves_no_gap_in_the_offsets(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (_, wire):
@@ -202,7 +202,7 @@ def test_acks_0_on_a_full_disk_closes_the_connection(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_failed_sync_acknowledges_nothing_and_the_next_segment_goes_on_at_the_synced_end(tmp_path: Path) -> None:
+def test_a_failed_sync_acknowledges_nothing_and_rolls_over_at_the_last_synced_offset(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (node, wire):
@@ -226,7 +226,7 @@ def test_a_failed_sync_acknowledges_nothing_and_the_next_segment_goes_on_at_the_
     asyncio.run(scenario())
 
 
-def test_all_that_waits_for_a_failed_sync_is_told_and_producers_may_send_it_again(tmp_path: Path) -> None:
+def test_a_failed_sync_fails_all_waiting_batches_and_they_can_be_retried(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (node, wire):
@@ -250,7 +250,7 @@ def test_all_that_waits_for_a_failed_sync_is_told_and_producers_may_send_it_agai
 
 
 def test_a_failed_sync_while_a_full_segment_is_sealed_raises_the_epoch(tmp_path: Path) -> None:
-    """Consumers have seen what was lost, since its sync wasn't waited for: a new epoch tells them."""
+    """Consumers have already seen the lost records. The new epoch lets them detect the truncation."""
 
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
@@ -269,7 +269,7 @@ def test_a_failed_sync_while_a_full_segment_is_sealed_raises_the_epoch(tmp_path:
     asyncio.run(scenario())
 
 
-def test_files_that_cant_be_read_are_an_error_for_their_partition_only(tmp_path: Path) -> None:
+def test_unreadable_files_only_affect_their_own_partition(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path, max_open_files=16) as (_, wire):

@@ -1,4 +1,4 @@
-"""What a node says of itself: whether it can serve, why not, and an address that will lead nowhere."""
+"""A node's readiness, and its reasons when it isn't ready."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from walrusmq.broker.node import MAX_REASONS, Node
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 
 
-def test_it_is_ready_from_the_end_of_its_start_to_the_begin_of_its_stop(tmp_path: Path) -> None:
+def test_a_node_is_only_ready_between_starting_and_stopping(tmp_path: Path) -> None:
     async def scenario() -> None:
         node = Node(settings(tmp_path))
         assert node.unready_reasons() == ["starting"]
@@ -31,7 +31,7 @@ def test_it_is_ready_from_the_end_of_its_start_to_the_begin_of_its_stop(tmp_path
     asyncio.run(scenario())
 
 
-def test_reasons_stay_readable_however_many_partitions_cant_be_written(tmp_path: Path) -> None:
+def test_the_number_of_unready_reasons_is_limited(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
@@ -47,7 +47,7 @@ def test_reasons_stay_readable_however_many_partitions_cant_be_written(tmp_path:
     asyncio.run(scenario())
 
 
-def test_a_node_that_cant_follow_its_metadata_says_so_and_asks_to_be_stopped(
+def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:

@@ -1,4 +1,4 @@
-"""The numbers on ``/metrics`` are those of what happened."""
+"""The numbers on ``/metrics`` match what happened."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What keeps a node from starting on a data folder that isn't whole."""
+"""A node refuses to start on an incomplete data folder."""
 
 import asyncio
 import shutil

@@ -1,4 +1,4 @@
-"""What clients are told about partitions and groups of other nodes: who leads them, and where (KIP-951)."""
+"""Redirecting clients to the nodes that lead their partitions and groups (KIP-951)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ NOT_LED = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 async def with_another(node: Node) -> int:
-    """Have the image know a second node, which leads the topic ``theirs``; returns its incarnation."""
+    """Register a second node that leads the topic ``theirs``, and return its incarnation."""
     node_id, host, port, rack = OTHER
     listener = CommandListener(name="CLIENT", host=host, port=port)
     incarnation: int = await node.proposer.propose(RegisterNode(node_id=node_id, rack=rack, listeners=[listener]))
@@ -45,7 +45,7 @@ def endpoints(answer: Any) -> list[tuple[Any, ...]]:
 
 
 @pytest.mark.parametrize(("version", "tells"), [(9, False), (10, True), (12, True), (13, True)])
-def test_a_producer_is_told_who_leads_instead(tmp_path: Path, version: int, tells: bool) -> None:
+def test_a_producer_is_told_the_current_leader(tmp_path: Path, version: int, tells: bool) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await with_another(node)
@@ -61,7 +61,7 @@ def test_a_producer_is_told_who_leads_instead(tmp_path: Path, version: int, tell
 
 
 @pytest.mark.parametrize(("version", "tells"), [(12, False), (15, False), (16, True), (18, True)])
-def test_a_consumer_is_told_who_leads_instead(tmp_path: Path, version: int, tells: bool) -> None:
+def test_a_consumer_is_told_the_current_leader(tmp_path: Path, version: int, tells: bool) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await with_another(node)
@@ -76,7 +76,7 @@ def test_a_consumer_is_told_who_leads_instead(tmp_path: Path, version: int, tell
     run(scenario())
 
 
-def test_nobody_is_named_in_place_of_a_leader_that_is_not_live(tmp_path: Path) -> None:
+def test_clients_are_not_redirected_to_a_dead_leader(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             incarnation = await with_another(node)
@@ -91,7 +91,7 @@ def test_nobody_is_named_in_place_of_a_leader_that_is_not_live(tmp_path: Path) -
     run(scenario())
 
 
-def test_what_is_not_there_at_all_is_unknown_and_not_led_by_another(tmp_path: Path) -> None:
+def test_an_unknown_partition_gets_no_leader_hint(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await with_another(node)
@@ -106,7 +106,7 @@ def test_what_is_not_there_at_all_is_unknown_and_not_led_by_another(tmp_path: Pa
     run(scenario())
 
 
-def test_offsets_are_asked_of_the_leader(tmp_path: Path) -> None:
+def test_only_the_leader_answers_list_offsets(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await with_another(node)

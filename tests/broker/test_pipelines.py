@@ -1,4 +1,4 @@
-"""A client that sends more at once than is handled at once: others get their turn, and memory stays bounded."""
+"""Deeply pipelined requests: other clients get their turn, and memory stays bounded."""
 
 import asyncio
 from collections import Counter
@@ -18,7 +18,7 @@ REQUESTS = 300
 
 
 class SlowedClock(SystemClock):
-    """Each look at it finds it a millisecond later, so that requests seem to take that long at the least."""
+    """Advances a millisecond on each read, so every request seems to take at least that long."""
 
     slowed_s = 0.0
 
@@ -28,7 +28,7 @@ class SlowedClock(SystemClock):
 
 
 @pytest.mark.parametrize(("acks", "clients"), [(None, 1), (0, 1), (1, 1), (1, 20)])
-def test_many_requests_at_once_take_no_more_than_a_turn_at_a_time(
+def test_pipelined_requests_are_handled_in_short_turns(
     acks: int | None, clients: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turn = 0
@@ -65,7 +65,7 @@ def test_many_requests_at_once_take_no_more_than_a_turn_at_a_time(
     assert max(handled.values()) <= MAX_TURN_S / 0.001 + 2
 
 
-def test_a_producer_that_wants_no_answers_is_held_back_while_a_segment_is_sealed(tmp_path: Path) -> None:
+def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, max_unanswered_requests=20) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")

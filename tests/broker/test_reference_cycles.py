@@ -37,7 +37,7 @@ async def use_and_delete_a_topic(nodes: Sequence[Node]) -> None:
     await until(lambda: not any(node.listener.connections or node.hand_overs._successors for node in nodes))
 
 
-def test_what_is_closed_leaves_no_reference_cycles(tmp_path: Path) -> None:
+def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:
     async def scenario() -> Counter[str]:
         async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
             gc.freeze()

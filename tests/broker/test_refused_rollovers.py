@@ -1,4 +1,4 @@
-"""Rollovers that the metadata log's disk refuses: nothing is written meanwhile, one seal comes of it in the end."""
+"""Rollovers while the metadata log can't be written: appends fail until the segment is sealed, exactly once."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def put(wire: Wire, value: bytes, *, acks: int = -1) -> tuple[int, int]:
-    """Produce one record to ``t``: error code and base offset."""
+    """Produce one record to ``t``. Return the error code and the base offset."""
     part = only_partition(await wire.ask(produce("t", batch_of(value), acks=acks), 9))
     return part.error_code, part.base_offset
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])
-def test_a_rollover_that_is_refused_for_a_while_ends_in_one_seal(
+def test_a_rollover_is_retried_and_seals_the_segment_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, call: str
 ) -> None:
     async def scenario() -> None:
@@ -57,12 +57,12 @@ def test_a_rollover_that_is_refused_for_a_while_ends_in_one_seal(
             assert check_chain(node, "t", found) == 1
             assert node.metrics.rollovers == {"entries": 1}
         told = [record for record in caplog.records if record.name == "walrusmq.rollovers"]
-        assert len(told) == 1, "said once"
+        assert len(told) == 1, "logged once"
 
     asyncio.run(scenario())
 
 
-def test_producers_that_wait_for_a_refused_rollover_are_told_that_nothing_was_written(tmp_path: Path) -> None:
+def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
@@ -70,7 +70,7 @@ def test_producers_that_wait_for_a_refused_rollover_are_told_that_nothing_was_wr
             assert await put(wire, b"0") == (0, 0)
             partition = node.led.by_name["t"][0]
             disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
-            partition.stop()  # as a rollover does first: what comes now is held for its end
+            partition.stop()  # as a rollover does first; new batches wait for it to finish
             for number in range(3):
                 wire.send(produce("t", batch_of(b"%d" % number, producer=Producer(1, 0, number))), 9)
             await until(lambda: node.store.appends.waiting_bytes)
@@ -105,7 +105,7 @@ def test_acks_0_during_a_refused_rollover_closes_the_connection(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_node_stops_at_once_while_its_rollover_is_refused_and_goes_on_at_the_next_start(tmp_path: Path) -> None:
+def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         node = Node(settings(tmp_path), files=disk)
@@ -133,7 +133,7 @@ def test_a_node_stops_at_once_while_its_rollover_is_refused_and_goes_on_at_the_n
     asyncio.run(scenario())
 
 
-def test_a_defect_in_a_rollover_is_told_to_producers_and_in_the_log(
+def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:
@@ -153,7 +153,7 @@ def test_a_defect_in_a_rollover_is_told_to_producers_and_in_the_log(
     asyncio.run(scenario())
 
 
-def test_files_beside_a_sealed_segment_that_cant_be_written_hold_up_nothing(
+def test_an_unwritable_producers_file_does_not_block_rollovers(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:

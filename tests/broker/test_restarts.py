@@ -1,7 +1,4 @@
-"""The same data folder started again and again, after orderly stops and after none: the same ids, chains and records.
-
-The original's third start exited, its fourth came up empty; its counts began at 0 again.
-"""
+"""A data folder keeps its ids, segments and records across many clean and unclean restarts."""
 
 from __future__ import annotations
 
@@ -34,7 +31,7 @@ SIDE_FILES = ("*.index", "*.times", "*.producers", "*.checkpoint")
 
 
 class _Expected:
-    """What a partition held when it was last looked at."""
+    """The contents of a partition at the last check."""
 
     def __init__(self) -> None:
         self.found: Found = []
@@ -42,7 +39,7 @@ class _Expected:
 
 
 class _Lives:
-    """A topic that gains records in each life of its node, and must have all of the lives before."""
+    """A topic that gains records in each run of its node, and must keep those of earlier runs."""
 
     def __init__(self) -> None:
         self.expected = [_Expected() for _ in range(PARTITIONS)]
@@ -50,7 +47,7 @@ class _Lives:
         self.sequence = 0
 
     async def live(self, node: Node) -> None:
-        """Check all, then produce some more, and wait until rollovers that are due are done."""
+        """Check the existing records, produce more, and wait for pending rollovers."""
         async with await Wire.to(node) as wire:
             if "t" not in node.image.topics_by_name:
                 await create_topic(wire, "t", PARTITIONS, walrus_segment_entries="5")
@@ -77,7 +74,7 @@ class _Lives:
         self.sequence += 1
 
 
-def test_twenty_starts_after_orderly_stops(tmp_path: Path) -> None:
+def test_records_survive_twenty_clean_restarts(tmp_path: Path) -> None:
     async def scenario() -> None:
         lives = _Lives()
         for _ in range(STARTS):
@@ -89,14 +86,14 @@ def test_twenty_starts_after_orderly_stops(tmp_path: Path) -> None:
 
 
 class CopiesPassForTheFolder(OsFiles):
-    """So that a copy of a living node's folder is what a kill would leave."""
+    """Makes a copy of a running node's folder look like the folder after a kill."""
 
     def folder_id(self, path: str, /) -> int:
         return 1
 
 
-def test_twenty_starts_after_kills(tmp_path: Path) -> None:
-    """Each start is on a copy of the folder that a living node had."""
+def test_records_survive_twenty_kills(tmp_path: Path) -> None:
+    """Each start uses a copy of a running node's folder."""
 
     async def scenario() -> None:
         lives = _Lives()
@@ -111,8 +108,8 @@ def test_twenty_starts_after_kills(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_twenty_starts_of_any_kind_without_some_of_the_files_beside_the_logs(tmp_path: Path) -> None:
-    """Kill -9, and index files that were cut."""
+def test_records_survive_twenty_restarts_with_damaged_side_files(tmp_path: Path) -> None:
+    """Each run ends in a stop, a kill or a power loss."""
 
     async def scenario() -> None:
         chance = random.Random(33)
@@ -136,7 +133,7 @@ def test_twenty_starts_of_any_kind_without_some_of_the_files_beside_the_logs(tmp
 
 
 def damage(disk: CrashDisk, folder: Path, chance: random.Random) -> None:
-    """Cut, scramble or remove some of what can be made again."""
+    """Truncate, corrupt or remove some of the files that can be rebuilt."""
     for pattern in SIDE_FILES:
         for path in sorted((folder / "topics").rglob(pattern)):
             size = path.stat().st_size
@@ -154,7 +151,7 @@ def damage(disk: CrashDisk, folder: Path, chance: random.Random) -> None:
 
 
 async def end_of_epoch(wire: Wire, epoch: int) -> tuple[int, int]:
-    """Epoch and end offset as OffsetForLeaderEpoch tells them."""
+    """The epoch and end offset from OffsetForLeaderEpoch."""
     asked = OffsetForLeaderTopic(
         topic="t", partitions=[OffsetForLeaderPartition(partition=0, current_leader_epoch=-1, leader_epoch=epoch)]
     )
@@ -164,7 +161,7 @@ async def end_of_epoch(wire: Wire, epoch: int) -> tuple[int, int]:
 
 
 async def fetch_at_epoch(wire: Wire, epoch: int) -> int:
-    """The error code of a fetch by a consumer that believes in this leader epoch."""
+    """The error code of a fetch with this leader epoch."""
     request = fetch("t", 0)
     request.topics[0].partitions[0].current_leader_epoch = epoch
     error: int = only_partition(await wire.ask(request, 12)).error_code
@@ -225,8 +222,8 @@ def test_an_unclean_start_with_syncs_keeps_segment_and_epoch(tmp_path: Path) -> 
     asyncio.run(scenario())
 
 
-def test_producers_wait_for_the_seal_of_an_unclean_start(tmp_path: Path) -> None:
-    """The first requests may come before it is recorded: they go into the next segment."""
+def test_producers_wait_for_the_recovery_rollover_after_an_unclean_start(tmp_path: Path) -> None:
+    """Batches that arrive before the rollover is recorded go into the next segment."""
 
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)

@@ -58,7 +58,7 @@ async def make_slow(wire: Wire, files: StallingFiles, topic: str = "t") -> None:
     files.stall_s = 0.0
 
 
-def test_one_stalled_write_is_all_that_the_loop_waits_for(tmp_path: Path) -> None:
+def test_the_event_loop_only_waits_for_the_first_stalled_write(tmp_path: Path) -> None:
     async def run() -> None:
         files = StallingFiles()
         async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
@@ -75,7 +75,7 @@ def test_one_stalled_write_is_all_that_the_loop_waits_for(tmp_path: Path) -> Non
 
 
 class WatchedFiles(OsFiles):
-    """Knows which calls the event loop has made that wait for a busy disk."""
+    """Records the blocking disk calls that are made on the event loop."""
 
     def __init__(self) -> None:
         self.made_on_loop: set[str] = set()
@@ -119,7 +119,7 @@ class WatchedFiles(OsFiles):
         super().remove_tree(path)
 
 
-def test_threads_make_sync_and_remove_all_files_while_the_node_runs(tmp_path: Path) -> None:
+def test_files_are_never_created_synced_or_removed_on_the_event_loop(tmp_path: Path) -> None:
     async def run() -> None:
         files = WatchedFiles()
         checks = {"monitor_check_ms": 20, "log_retention_check_interval_ms": 20, "log_cleaner_backoff_ms": 20}
@@ -139,7 +139,7 @@ def test_threads_make_sync_and_remove_all_files_while_the_node_runs(tmp_path: Pa
     asyncio.run(run())
 
 
-def test_a_node_that_takes_over_a_partition_has_threads_do_the_same(tmp_path: Path) -> None:
+def test_taking_over_a_partition_makes_no_blocking_disk_calls_on_the_event_loop(tmp_path: Path) -> None:
     async def run() -> None:
         files = WatchedFiles()
         async with three_nodes(tmp_path, files=files, lease_ms=60_000) as nodes:
@@ -160,7 +160,7 @@ async def _receive(wire: Wire, count: int) -> list[Any]:
 
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
-def test_every_durability_and_acks_is_served_by_a_slow_disk_and_after_it(
+def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
     tmp_path: Path, acks: int, fsync: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def run() -> None:
@@ -183,7 +183,7 @@ def test_every_durability_and_acks_is_served_by_a_slow_disk_and_after_it(
     asyncio.run(run())
 
 
-def test_acks_0_keeps_its_order_and_is_held_back_as_unanswered(tmp_path: Path) -> None:
+def test_acks_0_stays_in_order_and_gets_backpressure(tmp_path: Path) -> None:
     async def run() -> None:
         files = StallingFiles()
         async with (
@@ -205,7 +205,7 @@ def test_acks_0_keeps_its_order_and_is_held_back_as_unanswered(tmp_path: Path) -
     asyncio.run(run())
 
 
-def test_an_idempotent_producer_loses_and_doubles_nothing_over_rollovers_of_a_slow_disk(tmp_path: Path) -> None:
+def test_rollovers_on_a_slow_disk_lose_and_duplicate_nothing(tmp_path: Path) -> None:
     async def run() -> None:
         files = StallingFiles()
         async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
@@ -226,7 +226,7 @@ def test_an_idempotent_producer_loses_and_doubles_nothing_over_rollovers_of_a_sl
     asyncio.run(run())
 
 
-def test_a_batch_that_waits_for_a_slow_disk_times_out_as_one_that_waits_for_its_sync(tmp_path: Path) -> None:
+def test_a_batch_that_times_out_during_a_slow_write_is_still_stored(tmp_path: Path) -> None:
     async def run() -> None:
         files = StallingFiles()
         async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:

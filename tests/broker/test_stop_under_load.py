@@ -1,4 +1,4 @@
-"""An orderly stop while many clients write and read: nothing acknowledged is lost, nobody is cut off in an answer."""
+"""A graceful stop under load loses no acknowledged record and truncates no response."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ CONSUMERS = 4
 WINDOW = 8
 ENTRIES_BEFORE_STOP = 500
 STOP_S = 4.0
-"""Well below the grace that a stop gives to clients that don't read."""
+"""The longest that a stop may take here."""
 
 
 class _Load:
-    """What clients got acknowledged and saw until the node went away."""
+    """The records that were acknowledged to producers or seen by consumers."""
 
     def __init__(self) -> None:
         self.acknowledged: dict[int, bytes] = {}
@@ -56,7 +56,7 @@ class _Load:
                 assert part.base_offset not in self.acknowledged
                 self.acknowledged[part.base_offset] = value
             else:
-                assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER, "the only thing that a stop may answer"
+                assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER, "the only error allowed during a stop"
 
     async def read(self, node: Node) -> None:
         async with await Wire.to(node) as wire:

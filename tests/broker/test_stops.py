@@ -1,4 +1,4 @@
-"""An orderly stop ends within its time, whoever holds it up, and loses nothing that was acknowledged."""
+"""A graceful stop finishes in time whatever blocks it, and loses no acknowledged record."""
 
 from __future__ import annotations
 
@@ -32,7 +32,9 @@ async def put(wire: Wire, value: bytes) -> None:
     assert only_partition(await wire.ask(produce("t", batch_of(value)), 9)).error_code == 0
 
 
-def test_a_disk_that_hangs_keeps_the_folder_but_not_the_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stop_returns_on_a_hung_disk_but_keeps_the_folder_locked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(node_module, "MAX_STOP_S", 0.3)
 
     async def scenario() -> None:
@@ -57,7 +59,7 @@ def test_a_disk_that_hangs_keeps_the_folder_but_not_the_stop(tmp_path: Path, mon
     asyncio.run(scenario())
 
 
-def test_a_cluster_without_a_majority_holds_no_stop_up(tmp_path: Path) -> None:
+def test_a_stop_does_not_wait_for_a_lost_majority(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes:
             node = nodes[2]
@@ -75,7 +77,7 @@ def test_a_cluster_without_a_majority_holds_no_stop_up(tmp_path: Path) -> None:
 
 
 def cut_off(node: Node) -> None:
-    """Have nothing that this node sends to the others arrive, and no answer come back."""
+    """Drop all messages from this node to the others."""
 
     async def never(*_: Any) -> Any:
         await asyncio.Event().wait()
@@ -85,9 +87,7 @@ def cut_off(node: Node) -> None:
     peers.forward = peers.transport.request = never
 
 
-def test_the_others_warn_of_nothing_when_a_node_stops_in_order(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_graceful_stop_causes_no_warnings_on_other_nodes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "walrusmq.transport")
 
     async def scenario() -> None:
@@ -100,7 +100,7 @@ def test_the_others_warn_of_nothing_when_a_node_stops_in_order(
     asyncio.run(scenario())
 
 
-def test_other_nodes_lead_what_is_in_use_before_a_node_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stopping_node_hands_over_its_active_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
 

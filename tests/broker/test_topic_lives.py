@@ -1,4 +1,4 @@
-"""Topics made and deleted under clients that write and read them, while segments roll and few files may be open."""
+"""Creating and deleting topics while clients use them, with frequent rollovers and a low open file limit."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ async def live(node: Node, seed: int) -> None:
 
 
 async def check(node: Node, folder: Path) -> None:
-    """What can be read is what the image says, each topic has only its own, and nothing is left of those deleted."""
+    """Check that the records match the image and belong to their topic, and that deleted topics left no files."""
     await no_rollover(node)
     async with await Wire.to(node) as wire:
         for name in node.image.topics_by_name:
@@ -97,7 +97,9 @@ async def check(node: Node, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_topics_come_and_go_under_their_clients(tmp_path: Path, caplog: pytest.LogCaptureFixture, seed: int) -> None:
+def test_topics_can_be_created_and_deleted_while_in_use(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, seed: int
+) -> None:
     async def scenario() -> None:
         for life in range(LIVES):
             async with running_node(tmp_path, monitor_check_ms=3, max_open_files=16) as node:

@@ -1,4 +1,4 @@
-"""A node runs on uvloop, which ``uvicorn[standard]`` brings, as on asyncio's own event loop."""
+"""A node also runs on uvloop, which ``uvicorn[standard]`` installs."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from walrusmq.cli import COMMANDS, COMPLETION_VARIABLE, commands, main
 
 
 def command(*words: str, environment: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
-    """``python -m walrusmq`` in a process of its own, with nothing in its environment but what is given."""
+    """Run ``python -m walrusmq`` in a subprocess, with only the given environment."""
     return subprocess.run(
         [sys.executable, "-m", "walrusmq", *words],
         capture_output=True,
@@ -56,7 +56,7 @@ def test_no_command_is_a_usage_error_that_shows_the_help(capsys: pytest.CaptureF
         ("--verison", "--version"),
     ],
 )
-def test_an_unknown_command_is_a_usage_error_with_the_nearest(
+def test_an_unknown_command_is_a_usage_error_with_a_suggestion(
     word: str, advice: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(word.split()) == 2
@@ -65,7 +65,7 @@ def test_an_unknown_command_is_a_usage_error_with_the_nearest(
     assert captured.out == ""
 
 
-def test_a_missing_choice_is_told_in_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_choice_is_a_one_line_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["completion"]) == 2
     error = capsys.readouterr().err
     assert "Choose from: bash, zsh, fish" in error
@@ -96,7 +96,7 @@ def test_each_command_that_takes_settings_lists_every_flag_with_its_meaning(
     assert "--ready-file FILE " in out
 
 
-def test_the_usual_help_has_few_settings_and_says_where_the_others_are(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_short_help_lists_common_settings_and_points_to_help_all(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["serve", "--help"]) == 0
     out = capsys.readouterr().out
     assert "--data-dir" in out
@@ -105,7 +105,7 @@ def test_the_usual_help_has_few_settings_and_says_where_the_others_are(capsys: p
 
 
 @pytest.mark.parametrize("name", COMMANDS)
-def test_the_help_of_a_command_begins_with_what_the_list_says_of_it(name: str) -> None:
+def test_the_help_of_a_command_starts_with_its_summary_from_the_list(name: str) -> None:
     command = commands.get_command(click.Context(commands), name)
     assert command is not None
     assert inspect.cleandoc(command.help or "").partition(". ")[0].splitlines()[0] == COMMANDS[name].meaning
@@ -126,7 +126,7 @@ def test_a_shell_completes_commands_options_and_their_values(
     assert "--num-partitions" in completed("walrusmq serve --num")
 
 
-def test_completion_prints_what_the_shell_needs(capsys: pytest.CaptureFixture[str]) -> None:
+def test_completion_prints_a_shell_script(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["completion", "zsh"]) == 0
     assert "#compdef walrusmq" in capsys.readouterr().out
 
@@ -154,7 +154,7 @@ def test_config_shows_each_setting_with_its_value_and_where_it_came_from(tmp_pat
     assert rows["node.id"] == ["(unset)", "default"]
 
 
-def test_config_as_json_also_has_what_is_allowed() -> None:
+def test_config_json_includes_the_allowed_values() -> None:
     shown = json.loads(command("config", "--json", "--fsync", "never").stdout)
     assert list(shown) == list(SETTINGS)
     assert shown["fsync"]["value"] == "never"

@@ -1,4 +1,4 @@
-"""What commands show of a topic while the node that leads one of its partitions is dead."""
+"""Commands on a topic while the leader of one of its partitions is dead."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from walrusmq.testing import Cluster
 
 @pytest.fixture(scope="module")
 def half_led() -> Iterator[tuple[str, int]]:
-    """The address of a cluster, and the only one of two partitions of its topic ``halves`` that has a leader."""
+    """The address of a cluster, and which of the two partitions of ``halves`` still has a leader."""
     with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
         cluster.create_topic("halves", partitions=2)
         for partition in range(2):
@@ -30,7 +30,7 @@ def half_led() -> Iterator[tuple[str, int]]:
         yield alive.bootstrap_servers, led
 
 
-def test_a_topic_is_described_without_the_offsets_that_nobody_knows(
+def test_describe_shows_dashes_for_unknown_offsets(
     half_led: tuple[str, int], capsys: pytest.CaptureFixture[str]
 ) -> None:
     address, led = half_led
@@ -60,7 +60,7 @@ def test_the_lag_of_groups_leaves_out_partitions_without_a_leader(
     assert f"leader is down: halves-{1 - led}" in err
 
 
-def test_a_partition_without_a_leader_says_what_holds_it_up(half_led: tuple[str, int]) -> None:
+def test_the_error_for_a_leaderless_partition_gives_the_cause(half_led: tuple[str, int]) -> None:
     with (
         pytest.raises(BrokerError, match="the node that leads it is down"),
         Consumer(half_led[0], "halves", request_timeout_ms=100),

@@ -1,4 +1,4 @@
-"""``walrusmq dev`` as a process: a cluster with one command, which is there again after a stop."""
+"""``walrusmq dev`` as a process: one command starts a cluster, which survives a restart."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def dev(folder: Path, *words: str) -> Iterator[tuple[subprocess.Popen[str], list
 
 
 def until_brokers(admin: AdminClient, node_ids: list[int]) -> None:
-    """Wait until just these nodes are told of."""
+    """Wait until the metadata lists exactly these nodes."""
     until = time.monotonic() + PATIENCE_S
     while sorted(admin.list_topics(timeout=10).brokers) != node_ids:
         assert time.monotonic() < until
@@ -56,7 +56,7 @@ def until_brokers(admin: AdminClient, node_ids: list[int]) -> None:
 
 
 @pytest.mark.slow
-def test_three_nodes_serve_stop_in_order_and_are_there_again(tmp_path: Path) -> None:
+def test_three_nodes_serve_stop_cleanly_and_restart(tmp_path: Path) -> None:
     with dev(tmp_path) as (process, facts):
         assert [each["node_id"] for each in facts] == [1, 2, 3]
         admin = AdminClient({"bootstrap.servers": facts[1]["listen"]})
@@ -74,7 +74,7 @@ def test_three_nodes_serve_stop_in_order_and_are_there_again(tmp_path: Path) -> 
         assert sorted(partition.leader for partition in known.partitions.values()) == [1, 2, 3]
 
 
-def test_a_cluster_that_runs_already_is_named(tmp_path: Path) -> None:
+def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1"):
         command = [*DEV, "--data-dir", str(tmp_path / "cluster")]
         second = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
@@ -84,7 +84,7 @@ def test_a_cluster_that_runs_already_is_named(tmp_path: Path) -> None:
     )
 
 
-def test_a_node_that_ends_ends_the_command_with_its_last_words(tmp_path: Path) -> None:
+def test_the_command_fails_with_the_cause_when_its_only_node_dies(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1") as (process, facts):
         subprocess.run(["kill", "-KILL", str(facts[0]["pid"])], check=True)
         said = process.communicate(timeout=PATIENCE_S)[0]
@@ -95,7 +95,7 @@ def test_a_node_that_ends_ends_the_command_with_its_last_words(tmp_path: Path) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_noticed", [True, False], ids=["while it runs", "at the next start"])
-def test_the_cluster_goes_on_without_a_node_that_is_removed_and_grows_again(tmp_path: Path, is_noticed: bool) -> None:
+def test_a_removed_node_is_replaced_at_a_later_start(tmp_path: Path, is_noticed: bool) -> None:
     with dev(tmp_path) as (process, facts):
         words = ["node", "remove", "3", "--bootstrap", facts[0]["listen"]]
         done = subprocess.run(
@@ -106,7 +106,7 @@ def test_the_cluster_goes_on_without_a_node_that_is_removed_and_grows_again(tmp_
         while is_noticed and len(json.loads((tmp_path / "ready.json").read_text())) == 3:
             assert time.monotonic() < until
             time.sleep(0.02)
-        process.send_signal(signal.SIGHUP)  # as a terminal that is closed sends it
+        process.send_signal(signal.SIGHUP)  # as when the terminal is closed
         said = process.communicate(timeout=PATIENCE_S)[0]
         assert process.returncode == 0
         assert not is_noticed or "node 3 was removed from the cluster; the others keep running\n" in said
@@ -118,16 +118,16 @@ def test_the_cluster_goes_on_without_a_node_that_is_removed_and_grows_again(tmp_
 
 
 @pytest.mark.slow
-def test_when_a_node_is_killed_the_others_go_on_and_it_can_be_started_again(tmp_path: Path) -> None:
+def test_the_cluster_survives_a_killed_node_which_can_be_restarted(tmp_path: Path) -> None:
     with dev(tmp_path) as (process, facts):
         os.kill(facts[0]["pid"], signal.SIGKILL)
         assert process.stdout is not None
         lines = iter(process.stdout)
         told = next(line for line in lines if "was killed by" in line)
         assert told.startswith("node 1 was killed by SIGKILL; the others keep running. Start it again: walrusmq serve ")
-        assert not (tmp_path / "ready.json").exists(), "it is there while all of them serve"
+        assert not (tmp_path / "ready.json").exists(), "it only exists while all nodes are up"
         admin = AdminClient({"bootstrap.servers": facts[1]["listen"]})
-        until_brokers(admin, [2, 3])  # before it is asked for more: it would stay with the controller that was killed
+        until_brokers(admin, [2, 3])  # or the client would keep asking the killed controller
         admin.create_topics([NewTopic("t", 1, 1)])["t"].result(20)
         words = shlex.split(told.partition("Start it again: walrusmq ")[2])
         again = subprocess.Popen([sys.executable, "-m", "walrusmq", *words])
@@ -140,7 +140,7 @@ def test_when_a_node_is_killed_the_others_go_on_and_it_can_be_started_again(tmp_
         assert process.wait(PATIENCE_S) == 0
 
 
-def test_new_nodes_take_ports_a_hundred_apart_and_pass_over_taken_ones() -> None:
+def test_new_nodes_get_ports_a_hundred_apart_and_skip_those_in_use() -> None:
     first = int(free_address().partition(":")[2])
     chosen = choose_ports(first, {first + 101})
     assert next(chosen)["listen"] == f"127.0.0.1:{first}"
@@ -151,14 +151,14 @@ def test_new_nodes_take_ports_a_hundred_apart_and_pass_over_taken_ones() -> None
     }
     with socket.socket() as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # closed connections may linger on the port
-        with contextlib.suppress(OSError):  # then somebody else has it
+        with contextlib.suppress(OSError):  # already in use, which works too
             holder.bind(("127.0.0.1", FIRST_PORT + 1))
             holder.listen()
         assert next(choose_ports(None, set()))["listen"] != f"127.0.0.1:{FIRST_PORT}"
 
 
 @pytest.mark.parametrize("count", ["0", "10", "x"])
-def test_an_impossible_number_is_a_usage_error(count: str) -> None:
+def test_an_invalid_node_count_is_a_usage_error(count: str) -> None:
     done = subprocess.run([*DEV, "--nodes", count], capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert done.returncode == 2
     assert "invalid value for '--nodes'" in done.stderr

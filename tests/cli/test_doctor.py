@@ -21,14 +21,14 @@ def test_a_healthy_broker_has_no_problem(broker: Broker, capsys: pytest.CaptureF
     assert any("GiB free of" in each for each in findings)
 
 
-def test_where_nothing_listens_that_is_a_problem_with_advice(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_unreachable_broker_is_reported_with_advice(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor", "--bootstrap", free_address()]) == 1
     out = capsys.readouterr().out
     assert "nothing listens there" in out
     assert "start a broker with `walrusmq serve`" in out
 
 
-def test_what_is_wrong_comes_with_what_to_do() -> None:
+def test_problems_come_with_advice() -> None:
     nodes = DescribeClusterResponse(
         details=[NodeDetails(node_id=1, state="live", version="1"), NodeDetails(node_id=2, state="dead", version="2")]
     )
@@ -47,11 +47,11 @@ def test_what_is_wrong_comes_with_what_to_do() -> None:
     assert "2.0 s ahead" in clock(1, 12_100, 10_000, 10_100).what
 
 
-def test_a_slow_answer_isnt_taken_for_a_wrong_clock() -> None:
+def test_a_slow_response_is_not_mistaken_for_clock_skew() -> None:
     assert clock(1, clock_ms=10_000, began_ms=2_000, ended_ms=11_000).verdict is Verdict.GOOD
 
 
-def test_a_bench_measures_and_leaves_no_topic(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+def test_bench_reports_results_and_deletes_its_topic(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
     address = ("--bootstrap", broker.bootstrap_servers)
     assert main(["bench", "--records", "2000", "--size", "10", "--json", *address]) == 0
     result = json.loads(capsys.readouterr().out)

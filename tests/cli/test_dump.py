@@ -79,7 +79,7 @@ def test_each_of_several_files_is_named_above_its_batches(log: Path, capsys: Cap
 
 @pytest.mark.parametrize("number", [0, 7, BATCHES - 1])
 @pytest.mark.parametrize("byte", [9, 16, 100], ids=["length", "magic", "record"])
-def test_it_finds_a_damaged_batch_and_goes_on(log: Path, capsys: Captured, number: int, byte: int) -> None:
+def test_it_reports_a_damaged_batch_and_continues(log: Path, capsys: Captured, number: int, byte: int) -> None:
     flip(log, number * BATCH_BYTES + byte)
     found = dumped(capsys, log)
     assert [(each["position"], each["size_bytes"]) for each in found["damage"]] == [(number * BATCH_BYTES, BATCH_BYTES)]

@@ -1,4 +1,4 @@
-"""``walrusmq groups``, and the queue that reads through one."""
+"""``walrusmq groups``, and the queue commands that build on groups."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
     assert "GROUP_ID_NOT_FOUND" in said(capsys, "groups", "describe", "billing", code=1)
 
 
-def test_a_group_is_only_reset_to_a_place(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_reset_needs_a_valid_target_and_a_group_with_offsets(capsys: pytest.CaptureFixture[str]) -> None:
     assert "isn't earliest, latest" in said(capsys, "groups", "reset", "g", "--to", "there", code=2)
     assert "has read nothing yet" in said(capsys, "groups", "reset", "nobody", "--to", "latest", code=1)
 
 
-def test_each_entry_of_a_queue_is_got_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_get_returns_each_queue_entry_once(capsys: pytest.CaptureFixture[str]) -> None:
     assert said(capsys, "register", "jobs") == "OK\n"
     assert said(capsys, "register", "jobs") == "OK\n"
     assert said(capsys, "put", "jobs", "one") == "OK\n"

@@ -1,4 +1,4 @@
-"""Commands find the cluster on their machine by themselves."""
+"""Commands discover the local cluster automatically."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from walrusmq.cli.local_brokers import find, noted
 
 @pytest.fixture(autouse=True)
 def _alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No other broker of this machine is found."""
+    """Hide the other brokers on this machine."""
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(local_brokers, "USUAL", free_address())
 
@@ -26,7 +26,7 @@ def address_of(listening: socket.socket) -> str:
     return f"127.0.0.1:{listening.getsockname()[1]}"
 
 
-def test_where_none_runs_it_is_the_usual_address() -> None:
+def test_the_default_address_is_used_if_no_broker_runs() -> None:
     assert find() == local_brokers.USUAL
 
 
@@ -46,7 +46,9 @@ def test_the_cluster_that_was_started_in_this_folder_wins(monkeypatch: pytest.Mo
                 assert find() == address_of(two)
 
 
-def test_else_the_usual_address_wins(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_the_default_address_wins_over_a_cluster_from_another_folder(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as usual:
         monkeypatch.setattr(local_brokers, "USUAL", address_of(usual))
         with noted(address_of(one), "c"):
@@ -54,7 +56,7 @@ def test_else_the_usual_address_wins(monkeypatch: pytest.MonkeyPatch, tmp_path: 
             assert find() == address_of(usual)
 
 
-def test_one_of_several_clusters_has_to_be_chosen() -> None:
+def test_several_clusters_require_the_bootstrap_option() -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
         first, second = noted(address_of(one), "c"), noted(address_of(two), "d")
         with first, second, pytest.raises(Failed) as told:
@@ -62,7 +64,7 @@ def test_one_of_several_clusters_has_to_be_chosen() -> None:
     assert "2 clusters run on this machine: choose one with --bootstrap " in str(told.value)
 
 
-def test_what_a_killed_broker_has_left_is_passed_over_and_removed(tmp_path: Path) -> None:
+def test_the_note_of_a_killed_broker_is_ignored_and_removed(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one:
         killed = noted(address_of(one), "c")
         killed.__enter__()
@@ -70,11 +72,11 @@ def test_what_a_killed_broker_has_left_is_passed_over_and_removed(tmp_path: Path
     assert not list(tmp_path.glob("walrusmq/*"))
 
 
-def test_a_broker_runs_where_it_cant_be_noted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwritable_runtime_folder_is_not_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", "/nowhere")
     with noted("127.0.0.1:1", "c"):
         assert find() == local_brokers.USUAL
 
 
-def test_a_broker_passes_over_the_variable_that_tells_commands_where_it_is() -> None:
+def test_a_broker_ignores_the_bootstrap_variable() -> None:
     assert Settings.load({}, {BOOTSTRAP_VARIABLE: "elsewhere:9092"}).sources == {}

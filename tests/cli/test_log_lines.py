@@ -26,14 +26,14 @@ def record(message: str, *arguments: object, **extra: object) -> logging.LogReco
     return made
 
 
-def test_a_line_has_time_level_logger_message_and_what_else_was_given() -> None:
+def test_a_line_has_time_level_logger_message_and_extra_fields() -> None:
     line = KeyValueFormatter().format(record("%s left", "peer", topic="a", bytes_cut=7))
     assert line == (
         'time=2023-11-14T22:13:20.250Z level=warning logger=walrusmq.node message="peer left" topic=a bytes_cut=7'
     )
 
 
-def test_a_traceback_stays_on_the_line() -> None:
+def test_a_traceback_stays_on_one_line() -> None:
     made = record("failed")
     try:
         raise ValueError("odd")
@@ -45,13 +45,13 @@ def test_a_traceback_stays_on_the_line() -> None:
 
 
 @given(st.text())
-def test_any_message_is_one_line_with_quotes_that_match(message: str) -> None:
+def test_any_message_is_one_line_with_balanced_quotes(message: str) -> None:
     line = KeyValueFormatter().format(record("%s", message))
     assert line.isprintable()
     assert len(shlex.split(line.replace("'", ""), comments=False)) == 4
 
 
-def test_the_level_holds_for_every_logger(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_level_applies_to_every_logger(capsys: pytest.CaptureFixture[str]) -> None:
     root = logging.getLogger()
     before = (root.handlers[:], root.level)
     try:
@@ -65,7 +65,7 @@ def test_the_level_holds_for_every_logger(capsys: pytest.CaptureFixture[str]) ->
     assert lines[0].endswith("level=warning logger=walrusmq.anything message=loud")
 
 
-def test_a_terminal_gets_short_lines_whose_colours_a_record_cant_change(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_terminal_gets_short_coloured_lines_with_control_characters_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
     line = TerminalFormatter().format(record("%s left", "\x1b[2Jpeer", topic="a"))
     assert click.unstyle(line)[8:] == r" warning \x1b[2Jpeer left topic=a"
     assert line != click.unstyle(line)

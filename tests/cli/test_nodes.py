@@ -1,4 +1,4 @@
-"""``walrusmq nodes`` and ``walrusmq node``: what they print, and what they say where nothing answers as it should."""
+"""``walrusmq nodes`` and ``walrusmq node``: their output and their errors."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def live(host: str = "h", port: int = 1) -> NodeDetails:
 
 
 class Answering:
-    """In the place of the client: gives one answer after the other, whatever it is asked."""
+    """A fake client that returns the given responses in order."""
 
     def __init__(self, *answers: Any) -> None:
         self._answers = list(answers)
@@ -44,7 +44,7 @@ class Answering:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        assert not self._answers, "it wasn't asked for all of them"
+        assert not self._answers, "some responses were never requested"
 
     async def ask(self, request: Any, **_: object) -> Any:
         return self._answers.pop(0)
@@ -52,7 +52,7 @@ class Answering:
 
 @pytest.fixture
 def answer(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
-    """Have the cluster give these answers."""
+    """Set the responses of the fake cluster."""
     return lambda *answers: monkeypatch.setattr("walrusmq.client.admin.Admin", Answering(*answers))
 
 
@@ -62,7 +62,7 @@ def described(*details: NodeDetails, problems: tuple[str, ...] = (), controller_
     )
 
 
-def test_the_table_has_a_line_for_each_node_and_a_dash_for_what_isnt_known(
+def test_the_table_has_a_row_per_node_and_dashes_for_unknown_values(
     capsys: pytest.CaptureFixture[str], answer: Callable[..., None]
 ) -> None:
     answer(described(live(), DEAD, JOINING, problems=("one thing",)))
@@ -77,7 +77,7 @@ def test_the_table_has_a_line_for_each_node_and_a_dash_for_what_isnt_known(
     assert err == "walrusmq nodes: one thing\n"
 
 
-def test_json_has_exact_numbers_and_null_for_what_isnt_known(
+def test_json_has_exact_numbers_and_null_for_unknown_values(
     capsys: pytest.CaptureFixture[str], answer: Callable[..., None]
 ) -> None:
     answer(described(live(), JOINING, controller_id=-1))
@@ -92,7 +92,7 @@ def test_json_has_exact_numbers_and_null_for_what_isnt_known(
     assert [shown["nodes"][1][name] for name in ("listen", "session_age_ms", "version", "entries")] == [None] * 4
 
 
-def test_a_broker_that_tells_no_details_is_shown_as_far_as_it_tells(
+def test_brokers_without_details_are_still_listed(
     capsys: pytest.CaptureFixture[str], answer: Callable[..., None]
 ) -> None:
     brokers = [DescribeClusterBroker(broker_id=number, host="k", port=number) for number in (4, 5)]
@@ -104,7 +104,7 @@ def test_a_broker_that_tells_no_details_is_shown_as_far_as_it_tells(
     ]
 
 
-def test_where_nothing_listens_that_is_told_for_each_address(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_unreachable_address_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
     nowhere = free_address()
     assert main(["nodes", "--bootstrap", f"{nowhere},no-such-host.invalid"]) == 1
     out, err = capsys.readouterr()
@@ -115,18 +115,18 @@ def test_where_nothing_listens_that_is_told_for_each_address(capsys: pytest.Capt
 
 
 @pytest.mark.parametrize("address", ["", ":", "host:", "host:x", "host:0", "host:65536", "a:1,"])
-def test_what_is_no_address_is_a_usage_error(address: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_address_is_a_usage_error(address: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["nodes", "--bootstrap", address]) == 2
     assert "isn't an address like localhost:9092" in capsys.readouterr().err
 
 
-def test_a_refusal_is_passed_on(capsys: pytest.CaptureFixture[str], answer: Callable[..., None]) -> None:
+def test_the_brokers_error_message_is_printed(capsys: pytest.CaptureFixture[str], answer: Callable[..., None]) -> None:
     answer(described(live(), DEAD), UnregisterBrokerResponse(error_code=44, error_message="it holds much"))
     assert main(["node", "remove", "2", *ANY]) == 1
     assert capsys.readouterr().err == "walrusmq node remove: it holds much\n"
 
 
-def test_what_a_node_has_left_to_hand_on_is_told_until_it_is_gone(
+def test_a_removal_prints_its_progress(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, answer: Callable[..., None]
 ) -> None:
     monkeypatch.setattr("walrusmq.cli.node.RETRY_S", 0.0)
@@ -136,7 +136,7 @@ def test_what_a_node_has_left_to_hand_on_is_told_until_it_is_gone(
     assert capsys.readouterr().out == "2 left\n1 left\nnode 2 is removed. You can delete its data folder.\n"
 
 
-def test_an_unknown_node_is_told_with_those_that_there_are(
+def test_the_error_for_an_unknown_node_lists_the_known_ones(
     capsys: pytest.CaptureFixture[str], answer: Callable[..., None]
 ) -> None:
     answer(described(live(), DEAD))
@@ -144,7 +144,7 @@ def test_an_unknown_node_is_told_with_those_that_there_are(
     assert capsys.readouterr().err == "walrusmq node remove: there is no node 9: the cluster has 1, 2\n"
 
 
-def test_a_broker_that_is_alone_is_shown(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_single_node_is_listed_and_cannot_be_removed(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
     address = broker.bootstrap_servers
     assert main(["nodes", "--bootstrap", address]) == 0
     assert main(["node", "remove", "1", "--bootstrap", address]) == 1

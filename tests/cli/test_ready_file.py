@@ -1,4 +1,4 @@
-"""The ready file: whole, this process's, and gone when the node is."""
+"""The ready file is written atomically, and removed when its own node stops."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ def test_it_holds_pid_node_and_addresses_as_json(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["ready.json"]
 
 
-def test_what_a_killed_process_left_is_removed_before_the_start(tmp_path: Path) -> None:
+def test_a_stale_file_is_removed_before_the_start(tmp_path: Path) -> None:
     (tmp_path / "ready.json").write_text("old")
     JsonFile(str(tmp_path / "ready.json")).prepare()
     assert not (tmp_path / "ready.json").exists()
     JsonFile(str(tmp_path / "ready.json")).prepare()
 
 
-def test_it_is_removed_at_the_stop_unless_it_is_another_nodes_by_now(tmp_path: Path) -> None:
+def test_it_is_removed_on_stop_unless_another_node_has_replaced_it(tmp_path: Path) -> None:
     first, second = JsonFile(str(tmp_path / "ready.json")), JsonFile(str(tmp_path / "ready.json"))
     first.write(READINESS)
     second.write({**READINESS, "pid": 8})
@@ -44,7 +44,7 @@ def test_it_is_removed_at_the_stop_unless_it_is_another_nodes_by_now(tmp_path: P
     second.remove()
 
 
-def test_a_folder_that_isnt_there_is_an_error_before_the_start_and_at_the_write(tmp_path: Path) -> None:
+def test_a_missing_folder_fails_both_prepare_and_write(tmp_path: Path) -> None:
     with pytest.raises(OSError, match=f"there is no folder {tmp_path / 'none'}"):
         JsonFile(str(tmp_path / "none" / "ready.json")).prepare()
     with pytest.raises(OSError, match="No such file"):

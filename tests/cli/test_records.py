@@ -50,7 +50,7 @@ def run(
     return run
 
 
-def test_arguments_and_lines_become_records_in_their_order(run: Run) -> None:
+def test_arguments_and_lines_become_records_in_order(run: Run) -> None:
     assert run("produce", "plain", "one", "two words") == b"sent 2 records to plain\n"
     assert run("produce", "plain", given=b"three\n\xff\n\nlast") == b"sent 4 records to plain\n"
     assert run("consume", "plain") == b"one\ntwo words\nthree\n\xff\n\nlast\n"
@@ -77,7 +77,7 @@ def test_json_copies_a_topic_byte_for_byte(run: Run, broker: Broker) -> None:
     assert json.loads(copied.splitlines()[1])["value_base64"] == "/w=="
 
 
-def test_reading_begins_where_it_is_told_to(run: Run) -> None:
+def test_consume_starts_at_the_requested_position(run: Run) -> None:
     run("produce", "places", *map(str, range(10)))
     assert run("consume", "places", "--last", "2") == b"8\n9\n"
     assert run("consume", "places", "--offset", "7", "--max", "2") == b"7\n8\n"
@@ -86,7 +86,7 @@ def test_reading_begins_where_it_is_told_to(run: Run) -> None:
     assert run("consume", "places", "--since", "2999-01-01") == b""
 
 
-def test_a_group_goes_on_after_the_last_record_that_was_printed(run: Run) -> None:
+def test_a_group_resumes_after_the_last_printed_record(run: Run) -> None:
     run("produce", "shared", *map(str, range(5)))
     assert run("consume", "shared", "--group", "readers", "--max", "2") == b"0\n1\n"
     assert run("consume", "shared", "--group", "readers") == b"2\n3\n4\n"
@@ -108,7 +108,7 @@ def test_a_command_joins_a_group_of_other_clients(run: Run, broker: Broker) -> N
     thread = threading.Thread(target=poll)
     thread.start()
     try:
-        run("consume", "mixed", "--group", "mixed")  # one of the two has the partition: what is printed depends on it
+        run("consume", "mixed", "--group", "mixed")  # the output depends on which member gets the partition
     finally:
         polling.set()
         thread.join()
@@ -147,7 +147,7 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
         (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset` moves them"),
     ],
 )
-def test_what_cant_be_done_is_told_in_one_line(
+def test_errors_are_reported_in_one_line(
     run: Run, words: list[str], told: str, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
     run("topics", "create", "t", "--if-missing")
@@ -158,15 +158,15 @@ def test_what_cant_be_done_is_told_in_one_line(
 
 
 @given(st.lists(st.binary().filter(lambda line: b"\n" not in line)), st.integers(1, 9))
-def test_lines_are_whole_however_they_arrive(lines: list[bytes], size: int) -> None:
+def test_lines_are_reassembled_from_chunks_of_any_size(lines: list[bytes], size: int) -> None:
     text = b"".join(line + b"\n" for line in lines)
     reader = LineReader(None, b"", (), as_json=False)
     found = [sent for at in range(0, len(text), size) for sent in reader.take(text[at : at + size])]
     assert [*found, *reader.rest()] == [Sent(None, line, ()) for line in lines]
 
 
-def test_waiting_for_input_holds_up_nothing() -> None:
-    """Ctrl-C would have no effect."""
+def test_waiting_for_input_does_not_block_the_event_loop() -> None:
+    """If it did, Ctrl-C would have no effect."""
 
     async def scenario() -> None:
         chunks = input_chunks(reading)
@@ -191,7 +191,7 @@ bytes_or_none = st.none() | st.binary()
 
 
 @given(bytes_or_none, bytes_or_none, st.lists(st.tuples(st.text(), bytes_or_none)))
-def test_json_gives_back_the_same_record(
+def test_a_record_survives_a_json_round_trip(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
 ) -> None:
     line = json_line(Record("t", 0, 0, 0, key, value, tuple(headers)))
@@ -199,7 +199,7 @@ def test_json_gives_back_the_same_record(
     assert sent == Sent(key, value, tuple(headers))
 
 
-def test_a_terminal_gets_no_control_characters_of_a_record() -> None:
+def test_control_characters_are_escaped_on_a_terminal() -> None:
     line = shown_line(Record("t", 0, 7, 0, b"\x1b[2J", b"a\nb\x07", ()))
     assert rb"\x1b[2J" in line
     assert rb"a\nb\x07" in line

@@ -1,4 +1,4 @@
-"""``walrusmq serve`` as a process: what it says, the files it leaves, and how it ends."""
+"""``walrusmq serve`` as a process: its output, its files and its exit codes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from support.broker_process import PATIENCE_S, BrokerProcess
 from walrusmq import __version__
 from walrusmq.cli.serve import MAX_STOP_S
 
-#: A node whose start, stop or both are not as they should be, in place of the real one.
+#: A fake node whose start or stop misbehaves.
 STAND_IN = """
 import asyncio, sys, types
 from walrusmq.cli import main
@@ -72,7 +72,7 @@ def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
 
 
 def refused(broker: BrokerProcess) -> str:
-    """Start a broker that won't: the one line that it says."""
+    """Launch a broker that fails to start, and return its one-line error."""
     broker.launch()
     assert broker.wait_ended() == 1
     assert broker.log_text().count("\n") == 1, broker.log_text()
@@ -80,7 +80,7 @@ def refused(broker: BrokerProcess) -> str:
     return broker.log_text()
 
 
-def test_one_line_says_version_address_folder_node_and_metrics(broker: BrokerProcess) -> None:
+def test_the_ready_line_has_version_address_folder_node_and_overview(broker: BrokerProcess) -> None:
     broker.start()
     broker.page("/readyz")  # the line is printed right after the ready file is written
     assert broker.log_text() == (
@@ -106,9 +106,7 @@ def test_it_listens_where_the_ready_file_says(broker: BrokerProcess) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
-def test_a_signal_ends_it_in_order_with_code_0_and_without_its_ready_file(
-    broker: BrokerProcess, number: signal.Signals
-) -> None:
+def test_a_signal_stops_it_cleanly_and_removes_the_ready_file(broker: BrokerProcess, number: signal.Signals) -> None:
     broker.start()
     os.kill(broker.pid, number)
     assert broker.wait_ended() == 0
@@ -116,7 +114,7 @@ def test_a_signal_ends_it_in_order_with_code_0_and_without_its_ready_file(
     assert [line.split("message=")[1] for line in broker.log_text().splitlines()[1:]] == ["stopping", "stopped"]
 
 
-def test_a_ready_file_that_a_kill_left_is_gone_until_the_next_node_serves(broker: BrokerProcess) -> None:
+def test_a_stale_ready_file_is_removed_even_if_the_start_fails(broker: BrokerProcess) -> None:
     broker.start()
     broker.kill()
     assert (broker.folder / "ready.json").exists()
@@ -128,7 +126,7 @@ def test_a_ready_file_that_a_kill_left_is_gone_until_the_next_node_serves(broker
 
 
 @pytest.mark.parametrize("name", ["listen", "http.listen", "internal.listen"])
-def test_a_taken_port_is_named_with_its_holder(tmp_path: Path, name: str) -> None:
+def test_the_error_for_a_port_in_use_names_the_process(tmp_path: Path, name: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         address = f"127.0.0.1:{holder.getsockname()[1]}"
         told = refused(BrokerProcess(tmp_path, {name: address}))
@@ -137,7 +135,7 @@ def test_a_taken_port_is_named_with_its_holder(tmp_path: Path, name: str) -> Non
         assert f"by process {os.getpid()} (" in told
 
 
-def test_a_data_folder_that_another_process_has_is_named_with_its_pid(broker: BrokerProcess, tmp_path: Path) -> None:
+def test_the_error_for_a_locked_data_folder_names_the_process(broker: BrokerProcess, tmp_path: Path) -> None:
     broker.start()
     told = refused(BrokerProcess(tmp_path / "second", {"data.dir": str(broker.data)}))
     assert f"{broker.data} is in use by process {broker.pid}" in told
@@ -150,12 +148,12 @@ def test_another_node_id_is_refused_with_both_values(broker: BrokerProcess, tmp_
     assert "belongs to node.id 1, but node.id is set to 8" in told
 
 
-def test_a_data_folder_that_cant_be_made_is_a_plain_error(tmp_path: Path) -> None:
+def test_a_data_folder_that_cannot_be_created_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     assert "Not a directory" in refused(BrokerProcess(tmp_path, {"data.dir": str(tmp_path / "file" / "data")}))
 
 
-def test_a_ready_file_that_cant_be_written_stops_the_node_again(tmp_path: Path) -> None:
+def test_the_node_stops_if_the_ready_file_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     process = stand_in("--ready-file", "run/ready.json", start="import os; os.rmdir('run')", folder=tmp_path)
     wait_for_line(process, "stopping")
@@ -164,7 +162,7 @@ def test_a_ready_file_that_cant_be_written_stops_the_node_again(tmp_path: Path) 
     assert errors.startswith(f"walrusmq serve: can't write the ready file {tmp_path}/run/ready.json")
 
 
-def test_a_ready_file_in_a_folder_that_isnt_there_is_told_before_the_start(tmp_path: Path) -> None:
+def test_a_missing_folder_for_the_ready_file_is_reported_before_the_start(tmp_path: Path) -> None:
     process = stand_in("--ready-file", str(tmp_path / "none" / "ready.json"))
     out, errors = process.communicate(timeout=PATIENCE_S)
     assert (process.returncode, out) == (1, "")
@@ -174,7 +172,7 @@ def test_a_ready_file_in_a_folder_that_isnt_there_is_told_before_the_start(tmp_p
     )
 
 
-def test_a_relative_data_folder_is_told_as_where_it_really_is(tmp_path: Path) -> None:
+def test_a_relative_data_folder_is_shown_as_an_absolute_path(tmp_path: Path) -> None:
     process = stand_in(folder=tmp_path)
     assert f"(data in {tmp_path}/walrus-data, " in wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
@@ -199,7 +197,7 @@ def test_a_second_signal_ends_it_at_once() -> None:
     assert time.monotonic() - began < 5
 
 
-def test_a_stop_that_holds_up_the_event_loop_ends_all_the_same() -> None:
+def test_the_process_exits_even_if_the_stop_blocks_the_event_loop() -> None:
     process = stand_in(stop="import time; time.sleep(60)")
     wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
@@ -208,7 +206,7 @@ def test_a_stop_that_holds_up_the_event_loop_ends_all_the_same() -> None:
     assert time.monotonic() - began < MAX_STOP_S + 1
 
 
-def test_time_limits_inside_the_stop_arent_taken_for_the_signal() -> None:
+def test_timeouts_still_work_during_the_stop() -> None:
     stop = "\n".join(
         (
             "try:",
@@ -230,7 +228,7 @@ def test_time_limits_inside_the_stop_arent_taken_for_the_signal() -> None:
         ("raise OSError(5, 'Input/output error')", "walrusmq serve: can't start: [Errno 5] Input/output error\n"),
     ],
 )
-def test_whatever_keeps_a_node_from_starting_is_one_line(start: str, told: str) -> None:
+def test_any_startup_error_is_one_line(start: str, told: str) -> None:
     flags = ("--listen", "0", "--http-listen", "0")
     assert end_of(stand_in(*flags, start=start)) == (1, told)
 
@@ -241,7 +239,7 @@ def test_the_debug_level_also_shows_where_a_start_failed() -> None:
     assert "traceback=" in errors
 
 
-def test_a_stop_that_fails_ends_with_code_1_and_says_so() -> None:
+def test_a_failed_stop_is_reported_with_exit_code_1() -> None:
     process = stand_in(stop="raise OSError(5, 'Input/output error')")
     wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
@@ -251,7 +249,7 @@ def test_a_stop_that_fails_ends_with_code_1_and_says_so() -> None:
     assert "Input/output error" in errors
 
 
-def test_it_may_open_as_many_files_as_the_system_allows() -> None:
+def test_the_open_file_limit_is_raised() -> None:
     show = "import resource; print('limits', *resource.getrlimit(resource.RLIMIT_NOFILE), flush=True)"
     process = stand_in(start=show)
     soft_limit, hard_limit = wait_for_line(process, "limits").split()[1:]

@@ -1,4 +1,4 @@
-"""Why a start failed, in words."""
+"""The messages that explain a failed start."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def settings(listen: str, http_listen: str = "127.0.0.1:0", internal_listen: str
     return Settings.load({"listen": listen, "http.listen": http_listen, "internal.listen": internal_listen})
 
 
-def test_a_data_folder_speaks_for_itself() -> None:
+def test_a_data_folder_error_is_shown_unchanged() -> None:
     assert (
         explain(FolderInUse("the folder is in use by process 7"), settings("0")) == "the folder is in use by process 7"
     )
 
 
 @pytest.mark.parametrize("name", LISTENERS)
-def test_a_taken_port_is_named_with_its_setting_and_flag(name: str) -> None:
+def test_a_port_in_use_is_reported_with_its_setting_and_flag(name: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         address = f"127.0.0.1:{holder.getsockname()[1]}"
         told = explain(TAKEN, Settings.load(dict.fromkeys(LISTENERS, "127.0.0.1:0") | {name: address}))
@@ -36,7 +36,7 @@ def test_a_taken_port_is_named_with_its_setting_and_flag(name: str) -> None:
     assert f"--{name.replace('.', '-')}" in told
 
 
-def test_two_listeners_on_one_port_are_named() -> None:
+def test_two_listeners_on_one_port_are_reported() -> None:
     address = free_address()
     told = explain(TAKEN, settings(address, internal_listen=address))
     assert told == f"can't listen on {address}: the settings listen and internal.listen name the same port"
@@ -44,7 +44,7 @@ def test_two_listeners_on_one_port_are_named() -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only /proc tells who listens")
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
-def test_the_holder_of_a_port_is_named(host: str) -> None:
+def test_the_process_that_holds_a_port_is_named(host: str) -> None:
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         holder = socket.create_server((host, 0), family=family)
@@ -56,17 +56,17 @@ def test_the_holder_of_a_port_is_named(host: str) -> None:
     assert f"by process {os.getpid()} (" in told
 
 
-def test_an_address_of_another_machine_is_named() -> None:
+def test_a_non_local_address_is_reported() -> None:
     error = OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
     assert "192.0.2.1 isn't an address of this machine" in explain(error, settings("192.0.2.1:9092"))
 
 
-def test_a_host_that_has_no_address_is_named() -> None:
+def test_an_unknown_host_is_reported() -> None:
     error = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     assert "no such host: nowhere.invalid" in explain(error, settings("nowhere.invalid:9092"))
 
 
-def test_any_other_error_is_told_as_it_is() -> None:
+def test_other_errors_keep_their_own_message() -> None:
     assert (
         explain(OSError(errno.EIO, "Input/output error"), settings("0")) == "can't start: [Errno 5] Input/output error"
     )

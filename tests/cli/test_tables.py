@@ -10,7 +10,7 @@ import pytest
 from walrusmq.cli.tables import show_table
 
 
-def test_a_terminal_gets_coloured_headings_and_whole_texts(
+def test_a_terminal_gets_coloured_headings_and_untruncated_text(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)

@@ -1,4 +1,4 @@
-"""Commands whose output nobody reads, or can't be written."""
+"""Commands whose standard output is closed or can't be written."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def run(*words: str, output: int) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("words", [["config"], ["--help"], ["serve", "--help"], ["nodes", "--help"]])
-def test_a_command_ends_without_a_word_if_nobody_reads_its_output(words: list[str]) -> None:
+def test_a_command_exits_quietly_on_a_broken_pipe(words: list[str]) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     try:
@@ -38,17 +38,17 @@ def test_a_command_ends_without_a_word_if_nobody_reads_its_output(words: list[st
     finally:
         os.close(writing)
     assert errors == ""
-    assert code in (0, UNREAD)  # argparse passes over what it can't write
+    assert code in (0, UNREAD)
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="only Linux has a device that is always full")
-def test_output_that_cant_be_written_is_told_in_one_line() -> None:
+def test_a_write_error_is_reported_in_one_line() -> None:
     with open("/dev/full", "wb") as full:
         assert run("config", output=full.fileno()) == (FAILED, "walrusmq: [Errno 28] No space left on device\n")
 
 
 @pytest.mark.slow
-def test_a_node_serves_though_nobody_reads_its_output(tmp_path: Path) -> None:
+def test_a_node_runs_even_if_its_output_is_a_broken_pipe(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     os.close(reading)
     flags = {"listen": "0", "data-dir": str(tmp_path / "data"), "ready-file": str(tmp_path / "ready")}

@@ -67,7 +67,7 @@ def test_json_describes_partitions_and_settings(capsys: pytest.CaptureFixture[st
         (["delete", "there"], 1, "can't ask you to confirm, since the input isn't a terminal: add --yes"),
     ],
 )
-def test_what_cant_be_done_is_told_in_one_line(
+def test_errors_are_reported_in_one_line(
     words: list[str], code: int, told: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     main(["topics", "create", "there", "--if-missing"])

@@ -10,7 +10,7 @@ from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 
-async def test_a_topic_lives_from_its_creation_to_its_end(bootstrap: str, topic: str) -> None:
+async def test_a_topic_is_created_extended_and_deleted(bootstrap: str, topic: str) -> None:
     async with Admin(bootstrap) as admin:
         await admin.create_topic(topic, partitions=2, configs={"retention.ms": "1000000"})
         assert topic in await admin.list_topics()
@@ -36,7 +36,7 @@ async def test_settings_of_a_topic_are_changed_and_reset(bootstrap: str, topic: 
             await admin.alter_configs(topic, {"retention.ms": "soon"})
 
 
-async def test_a_refusal_says_what_the_broker_says(bootstrap: str, topic: str) -> None:
+async def test_an_error_has_the_brokers_code_and_message(bootstrap: str, topic: str) -> None:
     async with Admin(bootstrap) as admin:
         await admin.create_topic(topic)
         with pytest.raises(BrokerError, match="already exists") as raised:

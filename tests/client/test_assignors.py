@@ -27,7 +27,7 @@ members = st.dictionaries(
 @pytest.mark.parametrize("name", [name for name in ASSIGNORS if name != "cooperative-sticky"])
 @settings(max_examples=50)
 @given(members=members, counts=counts)
-def test_each_partition_goes_to_one_member_that_wants_it(
+def test_each_partition_goes_to_exactly_one_subscribed_member(
     name: str, members: dict[str, Subscription], counts: dict[str, int]
 ) -> None:
     assignment = ASSIGNORS[name](members, counts)
@@ -58,7 +58,7 @@ def test_a_new_member_takes_only_its_share() -> None:
     assert assigned_again("abc", after, {"t": 6}) == after
 
 
-def test_a_partition_that_changes_hands_is_free_for_one_generation() -> None:
+def test_a_partition_that_moves_is_unassigned_for_one_generation() -> None:
     everything = frozenset(TopicPartition("t", number) for number in range(4))
     members = {"old": Subscription(frozenset("t"), everything), "new": Subscription(frozenset("t"))}
     first = cooperative_sticky(members, {"t": 4})

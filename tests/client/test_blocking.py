@@ -19,7 +19,7 @@ ASYNCIO_ONLY = {"send_nowait"}
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
-def test_each_method_has_its_twin(name: str) -> None:
+def test_each_async_method_has_a_blocking_version(name: str) -> None:
     def methods(cls: type) -> set[str]:
         return {name for name, _ in inspect.getmembers(cls, inspect.isfunction) if not name.startswith("_")}
 
@@ -27,7 +27,7 @@ def test_each_method_has_its_twin(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
-def test_a_plain_with_points_to_the_twin(name: str) -> None:
+def test_a_plain_with_on_an_async_client_points_to_the_blocking_one(name: str) -> None:
     with pytest.raises(TypeError, match=r"`async with`.*walrusmq\.blocking"), getattr(client, name)("localhost"):
         pass
 

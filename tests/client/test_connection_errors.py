@@ -1,4 +1,4 @@
-"""Each usual reason for a failed connection has an error of its own, which says what to do."""
+"""Each common connection failure has its own error, which says what to do."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ TLS_ALERT = b"\x15\x03\x03\x00\x02\x02\x46"
 
 @asynccontextmanager
 async def server(*answers: bytes, closes: bool = True) -> AsyncIterator[str]:
-    """Something that answers requests with these bytes, and then closes the connection or says nothing more."""
+    """A server that responds with these bytes, and then closes the connection or goes silent."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for answer in answers:
@@ -36,7 +36,7 @@ async def server(*answers: bytes, closes: bool = True) -> AsyncIterator[str]:
 
 
 async def refusal(address: str) -> ConnectError:
-    """Why all three clients can't connect."""
+    """The error that all three clients raise when they connect."""
     errors = []
     for client in (Producer(address), Consumer(address, "topic"), Admin(address)):
         with pytest.raises(ConnectError) as raised:
@@ -120,7 +120,7 @@ async def test_any_of_several_addresses_is_enough(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("outage_s", [0, pytest.param(60, marks=pytest.mark.soak)])
-async def test_a_consumer_goes_on_when_the_broker_is_back(
+async def test_a_consumer_resumes_when_the_broker_is_back(
     tmp_path: Path, outage_s: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     broker = BrokerProcess(tmp_path).start()
@@ -147,9 +147,7 @@ async def test_a_consumer_can_give_up(tmp_path: Path) -> None:
             await consumer.getone()
 
 
-async def test_a_record_that_cannot_be_delivered_in_time_says_why(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_delivery_timeout_reports_its_cause(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     broker = BrokerProcess(tmp_path).start()
     async with Producer(broker.bootstrap, delivery_timeout_ms=3000) as producer:
         await asyncio.to_thread(broker.kill)

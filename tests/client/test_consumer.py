@@ -13,7 +13,7 @@ from walrusmq.protocol.records.compression import CodecMissing
 
 
 async def fill(bootstrap: str, topic: str, records: int, partitions: int = 1) -> None:
-    """Numbers from 0 on, in turn to each partition, at 1000 ms, 1001 ms and so on."""
+    """Produce the numbers from 0, round-robin across the partitions, with timestamps from 1000 ms."""
     async with Admin(bootstrap) as admin:
         await admin.create_topic(topic, partitions=partitions)
     async with Producer(bootstrap, batch_bytes=1000) as producer:
@@ -38,7 +38,7 @@ async def test_an_empty_topic_has_nothing_to_read(bootstrap: str, topic: str) ->
         assert [record async for record in consumer.read(until="end")] == []
 
 
-async def test_reading_begins_where_it_is_told(bootstrap: str, topic: str) -> None:
+async def test_reading_starts_at_the_requested_position(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 100)
     async with Consumer(bootstrap, topic, auto_offset_reset=1042) as consumer:
         assert (await consumer.getone()).offset == 42
@@ -51,7 +51,7 @@ async def test_reading_begins_where_it_is_told(bootstrap: str, topic: str) -> No
         assert (await consumer.getone()).value == b"new"
 
 
-async def test_a_loop_that_was_left_goes_on_with_the_next_record(bootstrap: str, topic: str) -> None:
+async def test_reading_resumes_with_the_next_record_after_a_break(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 500)
     async with Consumer(bootstrap, topic) as consumer:
         async for record in consumer:
@@ -77,7 +77,7 @@ async def test_seeking_in_the_loop_takes_effect_at_once(bootstrap: str, topic: s
     assert seen == [0, 1, 2, 3, 98, 99]
 
 
-async def test_a_paused_partition_hands_out_nothing(bootstrap: str, topic: str) -> None:
+async def test_a_paused_partition_returns_no_records(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 100, partitions=2)
     async with Consumer(bootstrap, topic) as consumer:
         await consumer.getone()
@@ -87,7 +87,7 @@ async def test_a_paused_partition_hands_out_nothing(bootstrap: str, topic: str) 
         assert {record.partition async for record in consumer.read(until="end")} == {0}
 
 
-async def test_a_deleted_offset_goes_on_at_the_earliest_or_raises(bootstrap: str, topic: str) -> None:
+async def test_an_out_of_range_offset_resets_to_the_earliest_or_raises(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10)
     async with Consumer(bootstrap, topic) as consumer:
         consumer.seek(TopicPartition(topic, 0), 5000)
@@ -119,13 +119,13 @@ async def test_a_consumer_waits_for_new_records_without_missing_any(bootstrap: s
     assert sorted(await reading) == list(range(50))
 
 
-async def test_an_unknown_topic_is_named(bootstrap: str) -> None:
+async def test_the_error_for_an_invalid_topic_names_it(bootstrap: str) -> None:
     with pytest.raises(BrokerError, match="topic not/allowed: INVALID_TOPIC"):
         async with Consumer(bootstrap, "not/allowed"):
             pass
 
 
-async def test_records_in_a_codec_that_is_not_installed_say_what_to_install(
+async def test_the_error_for_a_missing_codec_says_what_to_install(
     bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with Producer(bootstrap) as producer:
@@ -141,14 +141,14 @@ async def test_records_in_a_codec_that_is_not_installed_say_what_to_install(
         Producer(bootstrap, compression_type="zstd")
 
 
-async def test_requests_that_open_the_first_connection_together_all_get_their_answers(bootstrap: str) -> None:
+async def test_concurrent_requests_all_succeed_while_the_connection_opens(bootstrap: str) -> None:
     async with Admin(bootstrap) as admin:
         for connection in admin._cluster._connections.values():
             connection.close()
         assert len(await asyncio.gather(*(admin.list_topics() for _ in range(10)))) == 10
 
 
-async def test_a_topic_that_is_made_again_is_read_from_its_start(bootstrap: str, topic: str) -> None:
+async def test_a_recreated_topic_is_read_from_the_start(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 5)
     async with Consumer(bootstrap, topic) as consumer, Admin(bootstrap) as admin:
         assert [(await consumer.getone()).offset for _ in range(5)] == [0, 1, 2, 3, 4]
@@ -159,7 +159,7 @@ async def test_a_topic_that_is_made_again_is_read_from_its_start(bootstrap: str,
         assert (await consumer.getone()).offset == 0
 
 
-async def test_a_broker_without_codecs_passes_on_what_librdkafka_packed(
+async def test_a_broker_without_codecs_still_serves_compressed_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "cramjam.py").write_text("raise ImportError('not installed')")
@@ -182,7 +182,7 @@ async def test_a_broker_without_codecs_passes_on_what_librdkafka_packed(
         broker.kill()
 
 
-async def test_a_record_that_cannot_be_deserialized_is_never_skipped_by_itself(bootstrap: str, topic: str) -> None:
+async def test_a_record_that_cannot_be_deserialized_is_never_skipped_automatically(bootstrap: str, topic: str) -> None:
     async with Producer(bootstrap, value_serializer=str) as producer:
         for value in (1, None, "three", 4):
             producer.send_nowait(topic, value)
@@ -199,7 +199,7 @@ async def test_a_record_that_cannot_be_deserialized_is_never_skipped_by_itself(b
         assert await consumer.getmany(timeout_ms=10) == {}
 
 
-async def test_reading_until_the_end_stops_when_its_partitions_are_taken_away(bootstrap: str, topic: str) -> None:
+async def test_reading_until_the_end_stops_when_its_partitions_are_unassigned(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10)
     async with Consumer(bootstrap, topic) as consumer:
         async for record in consumer.read(until="end"):

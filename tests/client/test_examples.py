@@ -54,5 +54,5 @@ async def test_the_example_prints_what_it_says(
 
 
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer", "Record", "TopicPartition"])
-def test_public_things_have_an_example(name: str) -> None:
+def test_public_classes_have_an_example(name: str) -> None:
     assert ">>> " in (getattr(walrusmq.client, name).__doc__ or "")

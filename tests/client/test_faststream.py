@@ -41,7 +41,7 @@ async def test_messages_pass_through_routers_publishers_and_batches(bootstrap: s
 
 
 @pytest.mark.parametrize("workers", [1, 2])
-async def test_a_message_that_fails_comes_again_and_is_then_committed(bootstrap: str, topic: str, workers: int) -> None:
+async def test_a_failed_message_is_redelivered_and_then_committed(bootstrap: str, topic: str, workers: int) -> None:
     broker, seen = WalrusBroker(bootstrap), []
     how = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 100, "max_workers": workers}
 
@@ -68,7 +68,7 @@ async def test_a_subscriber_without_a_handler_is_read_by_hand(bootstrap: str, to
 
 
 @pytest.mark.parametrize("how", [{"pattern": "logs.*"}, {"pattern": "a", "isolation_level": "read_committed"}])
-async def test_what_the_clients_cannot_do_is_refused(bootstrap: str, how: dict) -> None:
+async def test_unsupported_options_are_rejected(bootstrap: str, how: dict) -> None:
     async with WalrusBroker(bootstrap) as broker:
         with pytest.raises(SetupError, match=f"doesn't support {[*how][-1]}"):
             await broker.subscriber(**how).start()

@@ -29,7 +29,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def quick(bootstrap: str, topic: str, **how: object) -> Consumer:
-    """A member that soon hears of a rebalance. The group has the topic's name."""
+    """A member that notices rebalances quickly. The group is named after the topic."""
     return Consumer(bootstrap, topic, group=topic, heartbeat_interval_ms=50, **how)
 
 
@@ -51,7 +51,7 @@ async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, to
         for share in (100, 100, 1000):
             members.create_task(member(share))
         await until(lambda: len(handled) == 600)
-        async with Producer(bootstrap) as producer:  # wakes who still waits for a record
+        async with Producer(bootstrap) as producer:  # wakes the members that still wait for a record
             for partition in range(6):
                 await producer.send(topic, b"0", partition=partition)
     del handled[b"0"]
@@ -60,7 +60,7 @@ async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, to
         assert sum((await admin.group_offsets(topic)).values()) in range(600, 607)
 
 
-async def test_a_record_whose_handler_raised_comes_again(bootstrap: str, topic: str) -> None:
+async def test_a_record_is_redelivered_if_its_handler_raises(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
 
     async def fail_at_4() -> None:
@@ -80,7 +80,7 @@ async def test_a_record_whose_handler_raised_comes_again(bootstrap: str, topic: 
 async def test_a_slow_handler_keeps_its_record_while_another_member_joins(
     bootstrap: str, topic: str, slow_s: float
 ) -> None:
-    """The lock is held by the handler and wanted by the listener."""
+    """The listener waits for a lock that the handler holds."""
     await fill(bootstrap, topic, 40, partitions=2)
     lock = asyncio.Lock()
     handled: Counter[bytes | None] = Counter()
@@ -118,7 +118,7 @@ async def test_a_slow_handler_keeps_its_record_while_another_member_joins(
     assert set(handled.values()) == {1}
 
 
-async def test_a_static_member_that_restarts_disturbs_nobody(bootstrap: str, topic: str) -> None:
+async def test_restarting_a_static_member_causes_no_rebalance(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 0, partitions=4)
     changes: list[str] = []
 
@@ -141,7 +141,7 @@ async def test_a_static_member_that_restarts_disturbs_nobody(bootstrap: str, top
     assert changes == ["stays +4", "stays -2", "restarts +2", "restarts +2"]
 
 
-async def test_a_member_that_was_thrown_out_hears_what_it_lost_and_joins_again(bootstrap: str, topic: str) -> None:
+async def test_an_evicted_member_calls_on_lost_and_rejoins(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
     told: list[str] = []
     async with (
@@ -164,7 +164,7 @@ async def test_a_member_that_was_thrown_out_hears_what_it_lost_and_joins_again(b
 
 
 @pytest.mark.parametrize("assignor", ["cooperative-sticky", "range"])
-async def test_a_member_that_was_thrown_out_commits_nothing_any_more(bootstrap: str, topic: str, assignor: str) -> None:
+async def test_an_evicted_member_stops_committing(bootstrap: str, topic: str, assignor: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
     lost: list[frozenset[TopicPartition]] = []
     is_reset = asyncio.Event()
@@ -196,7 +196,7 @@ async def test_committing_a_partition_of_another_member_is_refused(bootstrap: st
             await consumer.commit({TopicPartition(topic, 5): 1})
 
 
-async def test_members_of_other_clients_are_in_the_same_group(bootstrap: str, topic: str) -> None:
+async def test_a_group_can_be_shared_with_aiokafka(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 60, partitions=6)
     handled: Counter[bytes | None] = Counter()
     others = AIOKafkaConsumer(
@@ -253,13 +253,13 @@ async def test_the_record_of_a_cancelled_task_is_not_committed(bootstrap: str, t
         assert (await consumer.getone()).offset == 4
 
 
-async def test_a_listener_may_pause_what_it_is_given(bootstrap: str, topic: str) -> None:
+async def test_a_listener_can_pause_newly_assigned_partitions(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
     consumer = quick(bootstrap, topic, on_assigned=lambda partitions: consumer.pause(*partitions))
     async with consumer:
         assert consumer.paused() == {TopicPartition(topic, 0)}
 
 
-async def test_what_a_listener_raises_is_raised_in_the_caller(bootstrap: str, topic: str) -> None:
+async def test_an_exception_in_a_listener_reaches_the_caller(bootstrap: str, topic: str) -> None:
     with pytest.raises(ZeroDivisionError):
         await quick(bootstrap, topic, on_assigned=lambda _: 1 / 0).start()

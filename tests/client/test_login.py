@@ -99,7 +99,7 @@ async def test_a_broker_without_logins_or_tls_says_so(bootstrap: str) -> None:
         (b"r=NONCE1,s=c2FsdA==,i=4096", "impostor"),
     ],
 )
-async def test_scram_does_not_trust_a_broker_that_only_pretends(challenge: bytes, complaint: str) -> None:
+async def test_scram_rejects_an_impostor_broker(challenge: bytes, complaint: str) -> None:
     async def pretend(message: bytes) -> bytes:
         return b"v=AAAA" if b",p=" in message else challenge.replace(b"NONCE", message.partition(b",r=")[2])
 

@@ -17,7 +17,7 @@ def recording() -> tuple[TracerProvider, InMemorySpanExporter]:
     return provider, exporter
 
 
-def test_one_trace_leads_from_the_sender_into_the_handler(bootstrap: str, topic: str) -> None:
+def test_one_trace_spans_the_sender_and_the_handler(bootstrap: str, topic: str) -> None:
     """The blocking clients run the asyncio ones, and have to carry the context across threads too."""
     provider, exporter = recording()
     ours = provider.get_tracer("test")

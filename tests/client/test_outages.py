@@ -1,4 +1,4 @@
-"""The broker is killed, paused or cut off under each method: none waits longer than its bound, and nothing is lost."""
+"""Each client method against a killed, paused or cut-off broker: it returns in time, and nothing is lost."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Victim:
         await asyncio.to_thread(self._broker.start)
         self.address = address if self.fault == "cut" else self._broker.bootstrap
         try:
-            async with Consumer(self.address, "t", group="first"):  # pays for what only a first client waits for
+            async with Consumer(self.address, "t", group="first"):  # triggers the one-time setup
                 pass
             yield self
         finally:
@@ -89,7 +89,7 @@ class Victim:
 
 
 async def under_each_fault(folder: Path, trial: Callable[[Victim], Awaitable[None]]) -> None:
-    """All faults at the same time, since each trial mostly waits."""
+    """Run the trial under all faults concurrently, since it mostly waits."""
 
     async def run(fault: str) -> None:
         async with Victim(fault).running(folder) as victim:
@@ -202,7 +202,7 @@ async def test_each_method_raises_within_its_bound(tmp_path: Path) -> None:
     await under_each_fault(tmp_path, trial)
 
 
-async def test_an_outage_shows_soon_and_loses_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_outage_is_logged_promptly_and_loses_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def trial(victim: Victim) -> None:
         sent, looped, processed = [], set(), set()
 

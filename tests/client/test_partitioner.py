@@ -16,5 +16,5 @@ from walrusmq.client.partitioner import murmur2
         (b"abc", 479470107),
     ],
 )
-def test_the_hash_is_that_of_the_java_client(key: bytes, hashed: int) -> None:
+def test_the_hash_matches_the_java_client(key: bytes, hashed: int) -> None:
     assert murmur2(key) == hashed & 0xFFFF_FFFF

@@ -17,7 +17,7 @@ async def fill(bootstrap: str, topic: str, records: int, keys: int) -> None:
             await producer.enqueue(topic, b"%d" % number, key=b"%d" % (number % keys))
 
 
-async def test_records_are_handled_side_by_side_and_each_key_in_order(bootstrap: str, topic: str) -> None:
+async def test_records_are_handled_concurrently_but_in_order_per_key(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 300, keys=10)
     seen = defaultdict(list)
     busy: set[bytes | None] = set()

@@ -16,7 +16,7 @@ async def stored(bootstrap: str, topic: str) -> list[Record]:
         return [record async for record in consumer.read(until="end")]
 
 
-async def test_headers_nulls_and_repeated_names_come_back_equal(bootstrap: str, topic: str) -> None:
+async def test_headers_and_nulls_survive_a_round_trip(bootstrap: str, topic: str) -> None:
     headers = [("a", b"1"), ("a", None), ("", b""), ("b", "ü")]
     async with Producer(bootstrap) as producer:
         await producer.send(topic, None, key=b"", headers=headers, timestamp_ms=1_700_000_000_000)
@@ -39,7 +39,7 @@ async def test_records_of_a_partition_keep_the_order_of_the_calls(bootstrap: str
 
 
 @pytest.mark.slow
-async def test_a_million_records_pass_a_small_buffer_in_order(bootstrap: str, topic: str) -> None:
+async def test_a_million_records_stay_in_order_with_a_small_buffer(bootstrap: str, topic: str) -> None:
     largest = seen = 0
     async with Producer(bootstrap, max_buffer_bytes=500_000, linger_ms=10_000) as producer:
         for number in range(1_000_000):
@@ -53,7 +53,7 @@ async def test_a_million_records_pass_a_small_buffer_in_order(bootstrap: str, to
     assert seen == 1_000_000
 
 
-async def test_send_nowait_says_that_the_buffer_is_full(bootstrap: str, topic: str) -> None:
+async def test_send_nowait_raises_when_the_buffer_is_full(bootstrap: str, topic: str) -> None:
     async with Producer(bootstrap, max_buffer_bytes=1000) as producer:
         for _ in range(9):
             producer.send_nowait(topic, b"x" * 100)
@@ -123,7 +123,7 @@ async def test_a_closed_producer_says_so(bootstrap: str, topic: str) -> None:
         await producer.send(topic)
 
 
-async def test_wrong_settings_are_named() -> None:
+async def test_invalid_settings_give_clear_errors() -> None:
     with pytest.raises(ValueError, match="one of none, gzip, snappy, lz4, zstd"):
         Producer("localhost", compression_type="zip")
     with pytest.raises(ValueError, match='"all", 1 or 0'):
@@ -132,9 +132,7 @@ async def test_wrong_settings_are_named() -> None:
         Producer("localhost:port")
 
 
-async def test_a_producer_finds_new_partitions_by_itself(
-    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_producer_discovers_new_partitions(bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sender, "METADATA_AGE_S", 0.05)
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
         await admin.create_topic(topic, partitions=1)
@@ -164,7 +162,7 @@ async def test_a_flush_ends_while_another_task_keeps_sending(bootstrap: str, top
 @pytest.mark.parametrize(
     "wrong", [{"timestamp_ms": 1.5}, {"timestamp_ms": 2**70}, {"headers": {1: b""}}, {"key": 7}, {"topic": b"bytes"}]
 )
-async def test_a_wrong_record_is_refused_and_harms_no_other(bootstrap: str, topic: str, wrong: dict) -> None:
+async def test_an_invalid_record_is_rejected_without_affecting_others(bootstrap: str, topic: str, wrong: dict) -> None:
     async with Producer(bootstrap) as producer:
         good = producer.send_nowait(topic, b"good")
         with pytest.raises((TypeError, ValueError)):

@@ -23,7 +23,7 @@ times = st.integers(START - 100, START + 20_000)
 blobs = st.none() | st.binary(max_size=3) | st.integers(0, 10_000).map(bytes)
 headers = st.just(()) | st.lists(st.tuples(st.text(max_size=3), blobs), max_size=2).map(tuple)
 runs = st.tuples(times, blobs, blobs, headers, st.integers(1, 80), st.sampled_from([0, 1, 300]))
-"""A record, how often it comes, and by how much each is later than the one before."""
+"""A record, its number of repeats, and the time between them."""
 
 
 def encode_batch(records: list[tuple], *how: object) -> bytearray:
@@ -45,7 +45,7 @@ def spread(chosen: list[tuple[int, bytes | None, bytes | None, tuple[()], int, i
 
 @settings(max_examples=40)
 @given(chosen=st.lists(runs, min_size=1, max_size=6), codec=st.sampled_from([Codec.NONE, Codec.LZ4]))
-def test_batches_are_the_same_as_those_of_the_plain_codec(chosen: list[tuple], codec: Codec) -> None:
+def test_batches_match_the_plain_codec(chosen: list[tuple], codec: Codec) -> None:
     records = spread(chosen)
     batch = encode_batch(records, codec, 5, 0, 7)
     plain = decode_batch(batch)
@@ -91,7 +91,7 @@ def test_runs_are_encoded_like_single_records(lengths: list[int], counts: list[i
     assert encoding.timestamps_of(records) == single[:: encoding.FIELDS]
 
 
-def test_a_batch_of_more_records_than_two_bytes_can_number() -> None:
+def test_offset_deltas_can_exceed_two_bytes() -> None:
     records = [(START, None, b"x", ())] * 20_000
     header, body = unpack(encode_batch(records, Codec.NONE, -1, -1, -1))
     assert [each.offset for each in decode("t", 0, header, body)] == list(range(20_000))
@@ -99,8 +99,8 @@ def test_a_batch_of_more_records_than_two_bytes_can_number() -> None:
 
 @settings(max_examples=40)
 @given(chosen=st.lists(runs, min_size=1, max_size=3), data=st.data())
-def test_damaged_records_are_an_error_with_a_name(chosen: list[tuple], data: st.DataObject) -> None:
-    """No checksum guards against a producer that packs them wrongly."""
+def test_damaged_records_decode_or_raise_invalid_record(chosen: list[tuple], data: st.DataObject) -> None:
+    """A checksum doesn't catch a producer that encodes its records incorrectly."""
     header, body = unpack(encode_batch(spread(chosen), Codec.NONE, -1, -1, -1))
     at = data.draw(st.integers(0, len(body) - 1))
     damaged = body[:at] + data.draw(st.binary(max_size=3)) + body[at + 1 :]
@@ -108,7 +108,7 @@ def test_damaged_records_are_an_error_with_a_name(chosen: list[tuple], data: st.
         assert len(decode("t", 0, header, damaged)) == header.record_count
 
 
-def test_records_that_end_early_are_refused() -> None:
+def test_truncated_records_are_rejected() -> None:
     header, body = unpack(encode_batch([(START, b"k", b"v", ())] * 30, Codec.NONE, -1, -1, -1))
     for cut in (1, 9, len(body) - 1):
         with pytest.raises(InvalidRecord):

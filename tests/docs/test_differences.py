@@ -1,4 +1,4 @@
-"""The differences from Apache Kafka that are accounted for stand on the page, and others come to light."""
+"""Known differences from Apache Kafka are documented, and new ones are reported."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ def differences() -> dict[str, Any]:
     return runpy.run_path(str(SCRIPT))
 
 
-def test_every_row_that_accounts_for_a_difference_stands_on_the_page(differences: dict[str, Any]) -> None:
+def test_every_known_difference_is_documented(differences: dict[str, Any]) -> None:
     assert differences["missing_rows"](differences["PAGE"].read_text()) == []
     assert differences["missing_rows"]("") == list(differences["ACCOUNTED_FOR"])
 
 
-def test_a_difference_without_a_row_comes_to_light(
+def test_an_undocumented_difference_is_reported(
     differences: dict[str, Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     output = tmp_path / "output"
@@ -35,7 +35,7 @@ def test_a_difference_without_a_row_comes_to_light(
     assert capsys.readouterr().out.splitlines() == [NEW, "2 differences, 1 of them without a row"]
 
 
-def test_differences_that_all_have_rows_are_no_failure(differences: dict[str, Any], tmp_path: Path) -> None:
+def test_documented_differences_pass(differences: dict[str, Any], tmp_path: Path) -> None:
     output = tmp_path / "output"
     output.write_text(LISTED)
     assert differences["main"]([str(output)]) == 0

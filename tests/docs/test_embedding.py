@@ -1,4 +1,4 @@
-"""The program on the page about embedding runs as it stands."""
+"""The program on the embedding page runs unchanged."""
 
 from __future__ import annotations
 

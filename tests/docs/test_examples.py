@@ -1,4 +1,4 @@
-"""Each example runs as it stands."""
+"""Each example runs unchanged."""
 
 from __future__ import annotations
 

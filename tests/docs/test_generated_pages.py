@@ -1,4 +1,4 @@
-"""The pages say what the code says."""
+"""The docs match the code."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_every_generated_part_is_up_to_date(generate: dict[str, Any]) -> None:
     assert list(generate["stale"]()) == []
 
 
-def test_every_generator_has_a_place_in_some_page(generate: dict[str, Any]) -> None:
+def test_every_generator_is_used_in_a_page(generate: dict[str, Any]) -> None:
     placed = {name for page in PAGES for _, name, _ in generate["BLOCK"].findall(page.read_text())}
     assert placed == set(generate["GENERATORS"])
 

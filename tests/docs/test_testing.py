@@ -1,4 +1,4 @@
-"""Every snippet on the page about tests runs as it stands."""
+"""Every snippet on the testing page runs unchanged."""
 
 from __future__ import annotations
 

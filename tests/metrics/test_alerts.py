@@ -21,19 +21,19 @@ ALERTS = (FOLDER / "alerts.yml").read_text()
     "check",
     [["check", "config", "prometheus.yml", "compose.yml"], ["test", "rules", "alerts_test.yml", "recording_test.yml"]],
 )
-def test_promtool_loads_the_files_and_each_alert_fires_for_what_it_is_for(check: list[str]) -> None:
+def test_promtool_accepts_the_config_and_the_rule_tests_pass(check: list[str]) -> None:
     done = subprocess.run(["promtool", *check], cwd=FOLDER, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_each_alert_has_a_case() -> None:
+def test_each_alert_has_a_rule_test() -> None:
     alerts = re.findall(r"alert: (\w+)", ALERTS)
     cases = (FOLDER / "alerts_test.yml").read_text()
     assert alerts
     assert [alert for alert in alerts if alert not in cases] == []
 
 
-def test_alerts_ask_for_metrics_that_there_are() -> None:
+def test_alerts_only_use_existing_metrics() -> None:
     expressions = "\n".join(re.findall(r"expr: (.*)", ALERTS))
     known = {metric.name for metric in (*CATALOGUE, *KAFKA_CATALOGUE)}
     assert set(re.findall(r"\b(?:walrus|kafka)_\w+", expressions)) <= known

@@ -1,4 +1,4 @@
-"""The catalogue keeps Prometheus' rules for names."""
+"""The catalogue follows Prometheus' naming rules."""
 
 from __future__ import annotations
 
@@ -24,6 +24,6 @@ def test_a_help_text_is_a_sentence(metric: Metric) -> None:
     assert metric.help.endswith(".")
 
 
-def test_no_two_families_share_a_name_once_openmetrics_has_cut_the_suffix() -> None:
+def test_family_names_are_unique_without_their_suffixes() -> None:
     families = [metric.name.removesuffix("_total").removesuffix("_info") for metric in CATALOGUE]
     assert len(set(families)) == len(families)

@@ -1,4 +1,4 @@
-"""What is counted is what is read."""
+"""Counting metrics and reading them back."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def test_the_version_is_a_label(metrics: Metrics) -> None:
     assert version == "1.2.3"
 
 
-def test_a_provided_gauge_is_asked_anew_at_each_read(metrics: Metrics) -> None:
+def test_a_provided_gauge_is_evaluated_on_each_read(metrics: Metrics) -> None:
     topics = ["a"]
     metrics.provide(TOPICS, lambda: len(topics))
     assert values(metrics, TOPICS) == {(): 1}
@@ -82,7 +82,7 @@ def test_a_second_source_for_a_metric_is_refused(metrics: Metrics) -> None:
         metrics.provide(TOPICS, lambda: 2)
 
 
-def test_what_nobody_provides_is_missing_and_left_out(metrics: Metrics) -> None:
+def test_a_metric_without_a_provider_is_missing_and_omitted(metrics: Metrics) -> None:
     assert TOPICS in metrics.missing()
     assert TOPICS not in dict(metrics.read())
     metrics.provide(TOPICS, lambda: 1)

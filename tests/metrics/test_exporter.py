@@ -1,4 +1,4 @@
-"""A page that Prometheus' own parsers read."""
+"""The exported page, read with Prometheus' own parsers."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_the_duration_of_a_request_is_the_sum_of_its_phases(metrics: Metrics) ->
     assert samples[f"{name}_sum", (("api", "Produce"),)] == pytest.approx(99.12)
 
 
-def test_openmetrics_is_given_to_those_who_accept_it(metrics: Metrics) -> None:
+def test_openmetrics_is_served_if_the_client_accepts_it(metrics: Metrics) -> None:
     page, content_type = Exporter(metrics).render(OPENMETRICS)
     assert content_type.startswith("application/openmetrics-text")
     families = {
@@ -75,14 +75,14 @@ def test_openmetrics_is_given_to_those_who_accept_it(metrics: Metrics) -> None:
         assert family.type == metric.kind.value
 
 
-def test_each_render_shows_the_numbers_of_that_moment(metrics: Metrics) -> None:
+def test_each_render_shows_the_current_values(metrics: Metrics) -> None:
     exporter = Exporter(metrics)
     text_samples(exporter.render("")[0])
     metrics.requests[0] += 1
     assert text_samples(exporter.render("")[0])["walrus_requests_total", (("api", "Produce"),)] == 6
 
 
-def test_two_nodes_in_a_process_keep_their_numbers_apart(metrics: Metrics) -> None:
+def test_two_nodes_in_one_process_have_separate_metrics(metrics: Metrics) -> None:
     other = Metrics("1.2.3", {0: "Produce"}, {})
     pages = [Exporter(each).render("")[0] for each in (metrics, other)]
     key = ("walrus_requests_total", (("api", "Produce"),))

@@ -9,19 +9,19 @@ from walrusmq.metrics.loop_lag import TICK_SECONDS, WINDOW_SECONDS, LoopLag
 
 
 def hold_the_loop(seconds: float) -> None:
-    """Keep the running loop from its timers."""
+    """Block the running event loop."""
     until = time.monotonic() + seconds
     while time.monotonic() < until:
         continue
 
 
 async def let_timers_run() -> None:
-    """Two rounds of the loop: the first puts due timers behind what was ready, the second has run them."""
+    """Yield twice: the first iteration queues the due timers, and the second runs them."""
     await asyncio.sleep(0)
     await asyncio.sleep(0)
 
 
-def test_a_late_tick_is_the_last_and_the_largest_lag() -> None:
+def test_the_last_and_the_largest_lag_are_tracked() -> None:
     lag = LoopLag()
     lag.observe(10.0, 10.5)
     lag.observe(11.0, 11.125)
@@ -29,7 +29,7 @@ def test_a_late_tick_is_the_last_and_the_largest_lag() -> None:
     assert lag.max_seconds == 0.5
 
 
-def test_a_tick_that_comes_early_by_the_clocks_resolution_has_no_lag() -> None:
+def test_an_early_tick_has_no_lag() -> None:
     lag = LoopLag()
     lag.observe(10.0, 9.999)
     assert lag.last_seconds == 0.0
@@ -57,7 +57,7 @@ def test_a_blocked_loop_shows_as_lag() -> None:
     assert asyncio.run(measure()) >= 0.2
 
 
-def test_a_stopped_probe_ticks_no_more() -> None:
+def test_a_stopped_probe_does_not_tick() -> None:
     async def measure() -> float:
         lag = LoopLag()
         lag.start()

@@ -1,4 +1,4 @@
-"""Each way to install gives a working command in an empty environment, beside a user's modules of the same names."""
+"""Each install method gives a working command in a fresh environment, even if user modules share our names."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PARTS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol", "
 FOLDER_NAMES = ("broker", "consensus", "segments", "metrics", "protocol")
 LEFTOVERS = shutil.ignore_patterns("__pycache__", "*.egg-info")
 INSTALL_TIMEOUT_S = 240
-#: What `python3` does where there is all of Python, and on Debian without its package python3-venv.
+#: How `python3` behaves in a full installation, and on Debian without python3-venv.
 WHOLE_PYTHON = 'exec {python} "$@"'
 WITHOUT_VENV = """case "$1 $2" in "-m venv") {python} -m venv --without-pip "$3"; exit 1;; esac
 exec {python} "$@\""""
@@ -38,7 +38,7 @@ def run(*command: str | Path, cwd: Path) -> None:
 
 @pytest.fixture(scope="session")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of what a release is made from, without anything that earlier builds left."""
+    """A copy of the release sources, without leftovers from earlier builds."""
     source = tmp_path_factory.mktemp("source")
     for name in PARTS:
         if (ROOT / name).is_dir():
@@ -50,7 +50,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Made by way of the sdist, as a release is."""
+    """Built from the sdist, like a release."""
     out = tmp_path_factory.mktemp("release")
     run(sys.executable, "-m", "build", "--outdir", out, source, cwd=out)
     return next(out.glob("*.whl"))
@@ -65,7 +65,7 @@ def install(where: Path, *what: str | Path) -> Path:
 
 
 def check_works(binaries: Path, workplace: Path) -> None:
-    """Serve from a folder that has modules of its own under each of our folders' names."""
+    """Serve from a folder that has user modules with the same names as our top-level folders."""
     workplace.mkdir()
     for name in FOLDER_NAMES:
         (workplace / f"{name}.py").write_text("IS_THE_USERS_OWN = True\n")
@@ -101,7 +101,7 @@ def readme_steps(source: Path) -> list[str]:
 
 
 def run_at_home(home: Path, python3: str, script: str, clone: Path) -> None:
-    """Run it as a user whose ``python3`` is that script."""
+    """Run a shell script with a fresh home folder and a stand-in for ``python3``."""
     programs = home / "programs"
     programs.mkdir(parents=True)
     (programs / "python3").write_text("#!/bin/sh\n" + python3.format(python=sys.executable))
@@ -109,9 +109,7 @@ def run_at_home(home: Path, python3: str, script: str, clone: Path) -> None:
     run("env", f"HOME={home}", f"PATH={programs}:{os.environ['PATH']}", "sh", "-c", script, cwd=clone)
 
 
-def test_the_readme_makes_an_environment_with_pip_where_there_is_all_of_python(
-    readme_steps: list[str], tmp_path: Path
-) -> None:
+def test_the_readme_creates_an_environment_with_pip_on_a_full_python(readme_steps: list[str], tmp_path: Path) -> None:
     run_at_home(tmp_path / "home", WHOLE_PYTHON, readme_steps[0], tmp_path)
     run(tmp_path / "home" / ".walrusmq" / "bin" / "python", "-m", "pip", "--version", cwd=tmp_path)
 
@@ -131,7 +129,7 @@ def test_the_readme_serves_with_uvx(source: Path, tmp_path: Path) -> None:
         assert terminal.run("walrusmq produce greetings hello") == "sent 1 record to greetings\n"
 
 
-def test_a_release_holds_all_modules_and_nothing_beside_them(source: Path, wheel: Path) -> None:
+def test_the_wheel_has_all_package_files_and_nothing_else(source: Path, wheel: Path) -> None:
     modules = {
         os.path.relpath(os.path.join(folder, name), source)
         for folder, _, names in os.walk(source / "walrusmq", followlinks=True)

@@ -1,4 +1,4 @@
-"""The arrows between the folders are really kept by import-linter, through the links in ``walrusmq/``."""
+"""import-linter really enforces the layers, through the symbolic links in ``walrusmq/``."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ MODULES = {
     "metrics": "catalogue",
     "protocol": "error_codes",
 }
-"""A module of each."""
+"""One module from each folder."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client"}
 
 
 @pytest.fixture
 def tree(tmp_path: Path) -> Path:
-    """A copy of the sources and of the contracts, free to be broken."""
+    """A copy of the sources and the contracts that a test can modify."""
     for name in FOLDERS:
         shutil.copytree(ROOT / name, tmp_path / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
@@ -49,12 +49,12 @@ def lint(tree: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=tree, capture_output=True, text=True, timeout=100, check=False)
 
 
-def test_the_code_keeps_the_contracts(tree: Path) -> None:
+def test_the_code_satisfies_the_contracts(tree: Path) -> None:
     done = lint(tree)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_each_import_that_points_up_or_aside_is_caught(tree: Path) -> None:
+def test_each_upward_or_sideways_import_is_caught(tree: Path) -> None:
     arrows = [(folder, other) for folder in MODULES for other in MODULES if other not in {folder, *MAY_IMPORT[folder]}]
     for folder, other in arrows:
         with (tree / PLACES.get(folder, folder) / f"{MODULES[folder]}.py").open("a") as source:

@@ -46,7 +46,7 @@ def values(broker: Broker, topic: str) -> list[bytes | None]:
     return [record.value for record in broker.records(topic)]
 
 
-def test_records_have_all_that_was_sent() -> None:
+def test_records_keep_all_their_fields() -> None:
     with Broker() as broker:
         broker.create_topic("orders", partitions=2)
         producer = KafkaProducer(bootstrap_servers=broker.bootstrap_servers)
@@ -75,7 +75,7 @@ def test_a_topic_that_does_not_exist_has_no_records() -> None:
         assert broker.records("nothing") == []
 
 
-def test_a_topic_that_can_not_be_created_raises_why() -> None:
+def test_a_failed_topic_creation_raises_with_the_reason() -> None:
     with Broker() as broker:
         broker.create_topic("orders")
         with pytest.raises(BrokerError, match="'orders' already exists"):
@@ -105,7 +105,7 @@ def test_it_serves_clients_in_the_running_loop(loop_factory: object) -> None:
         runner.run(program())
 
 
-def test_waits_end_while_the_time_is_frozen() -> None:
+def test_long_polls_time_out_while_time_is_frozen() -> None:
     """The broker answers a consumer that is at the end after half a second, whatever the test's clock says."""
     with freeze_time("2020-01-01"), Broker() as broker:
         produce(broker, "greetings", "hello")
@@ -119,7 +119,7 @@ def test_waits_end_while_the_time_is_frozen() -> None:
     assert message.error().code() == KafkaError._PARTITION_EOF
 
 
-def test_a_given_port_is_honoured_and_a_taken_one_named() -> None:
+def test_a_given_port_is_used_and_a_port_in_use_is_reported() -> None:
     with Broker() as first:
         port = first.port
         with pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{port} .* by process {os.getpid()} "):
@@ -129,7 +129,7 @@ def test_a_given_port_is_honoured_and_a_taken_one_named() -> None:
         produce(second, "greetings", "hello")
 
 
-def test_two_brokers_know_nothing_of_each_other() -> None:
+def test_two_brokers_are_independent() -> None:
     with Broker() as one, Broker() as other:
         produce(one, "greetings", "hello")
         assert values(one, "greetings") == [b"hello"]
@@ -141,7 +141,7 @@ def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         return Belongings.now()
 
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    with Broker():  # loads what is loaded once
+    with Broker():  # warm up
         pass
     gc.collect()
     before = asyncio.run(belongings())
@@ -157,7 +157,7 @@ def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert list(tmp_path.iterdir()) == []
 
 
-def test_one_that_can_not_start_leaves_nothing_behind_either() -> None:
+def test_a_broker_that_fails_to_start_is_not_running() -> None:
     broker = Broker(no_such_setting=1)
     with pytest.raises(SettingError, match=r"no\.such\.setting"):
         broker.start()
@@ -165,7 +165,7 @@ def test_one_that_can_not_start_leaves_nothing_behind_either() -> None:
         _ = broker.bootstrap_servers
 
 
-def test_it_can_start_again_with_nothing_in_it() -> None:
+def test_a_stopped_broker_starts_again_empty() -> None:
     broker = Broker()
     with broker:
         produce(broker, "greetings", "hello")

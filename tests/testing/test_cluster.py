@@ -1,4 +1,4 @@
-"""Three brokers are one cluster, and clients go on while one of them is away."""
+"""Three brokers form a cluster, and clients keep working when one of them restarts."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_records_are_found_whichever_node_leads_their_partition() -> None:
         ]  # fmt: skip
 
 
-def test_a_group_goes_on_after_any_node_was_killed_and_has_come_back() -> None:
+def test_a_group_survives_killing_and_restarting_each_node() -> None:
     with Cluster(nodes=3) as cluster:
         cluster.create_topic("orders", partitions=PARTITIONS)
         config = {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "billing", "reconnect.backoff.ms": 10}
@@ -62,7 +62,7 @@ def test_ports_are_honoured() -> None:
 
 
 @pytest.mark.asyncio
-async def test_async_with_checks_the_planned_faults_of_every_node() -> None:
+async def test_leaving_the_with_block_checks_the_planned_faults_of_every_node() -> None:
     with pytest.raises(AssertionError, match="planned faults didn't happen"):
         async with Cluster(nodes=2, assert_faults_used=True) as cluster:
             cluster.brokers[1].fail("Produce", error="NOT_ENOUGH_REPLICAS")

@@ -1,4 +1,4 @@
-"""Real clients see each fault, and get over those that a client can get over."""
+"""Real clients see each injected fault, and recover from the retriable ones."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TIMEOUT_S = 20.0
 
 
 def delivered(broker: Broker, value: str = "hello", **config: Any) -> KafkaError | None:
-    """Send one record with librdkafka; the error that it ends with, if any."""
+    """Send one record with librdkafka, and return its delivery error, if any."""
     errors: list[KafkaError | None] = []
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "retry.backoff.ms": 10, **config})
     producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
@@ -33,13 +33,13 @@ def values(broker: Broker) -> list[bytes | None]:
     return [record.value for record in broker.records("orders")]
 
 
-def test_a_producer_gets_over_an_error_that_it_may_retry(walrus: Broker) -> None:
+def test_a_producer_recovers_from_a_retriable_error(walrus: Broker) -> None:
     fault = walrus.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", times=2)
     assert delivered(walrus) is None
     assert (fault.used, values(walrus)) == (2, [b"hello"])
 
 
-def test_a_producer_is_told_an_error_that_it_may_not_retry(walrus: Broker) -> None:
+def test_a_producer_reports_a_non_retriable_error(walrus: Broker) -> None:
     walrus.fail("Produce", error="TOPIC_AUTHORIZATION_FAILED")
     error = delivered(walrus)
     assert error is not None
@@ -53,7 +53,7 @@ def test_a_producer_waits_for_a_topic_that_has_no_leader_yet(walrus: Broker) -> 
     assert (fault.used, values(walrus)) == (2, [b"hello"])
 
 
-def test_kafka_python_gets_over_an_error_too(walrus: Broker) -> None:
+def test_kafka_python_also_recovers_from_a_retriable_error(walrus: Broker) -> None:
     fault = walrus.fail("Produce", error="NOT_ENOUGH_REPLICAS")
     producer = KafkaProducer(bootstrap_servers=walrus.bootstrap_servers, retry_backoff_ms=10)
     assert producer.send("orders", b"hello").get(TIMEOUT_S).offset == 0
@@ -62,14 +62,14 @@ def test_kafka_python_gets_over_an_error_too(walrus: Broker) -> None:
 
 
 @pytest.mark.parametrize("after", ["request", "append"])
-def test_an_idempotent_producer_sends_again_without_a_duplicate(walrus: Broker, after: Any) -> None:
+def test_an_idempotent_producer_retries_without_a_duplicate(walrus: Broker, after: Any) -> None:
     fault = walrus.drop_connection(after=after)
     assert delivered(walrus, **{"enable.idempotence": True}) is None
     assert (fault.used, values(walrus)) == (1, [b"hello"])
 
 
-def test_without_idempotence_a_lost_answer_makes_a_duplicate(walrus: Broker) -> None:
-    """So the record was there before the connection was dropped."""
+def test_a_lost_response_causes_a_duplicate_without_idempotence(walrus: Broker) -> None:
+    """This shows that the record was stored before the connection was dropped."""
     walrus.drop_connection(after="append")
     assert delivered(walrus) is None
     assert values(walrus) == [b"hello", b"hello"]
@@ -109,14 +109,14 @@ def test_a_stop_closes_the_files_of_delayed_answers() -> None:
         gc.collect()
         return len(os.listdir("/dev/fd"))
 
-    stop_while_an_answer_waits()  # loads what is loaded once
+    stop_while_an_answer_waits()  # warm up
     before = open_files()
     stop_while_an_answer_waits()
     assert open_files() == before
 
 
 @pytest.mark.asyncio
-async def test_aiokafka_gets_over_faults_of_a_fetch(walrus: Broker) -> None:
+async def test_aiokafka_recovers_from_fetch_faults(walrus: Broker) -> None:
     async with AIOKafkaProducer(bootstrap_servers=walrus.bootstrap_servers) as producer:
         await producer.send_and_wait("orders", b"hello")
     faults = [
@@ -142,7 +142,7 @@ async def test_aiokafka_gets_over_faults_of_a_fetch(walrus: Broker) -> None:
         ("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS"),
     ],
 )
-def test_a_consumer_gets_over_errors_on_its_way_into_a_group(walrus: Broker, request_type: Any, error: str) -> None:
+def test_a_consumer_recovers_from_errors_while_joining_a_group(walrus: Broker, request_type: Any, error: str) -> None:
     assert delivered(walrus) is None
     fault = walrus.fail(request_type, error=error)
     consumer = Consumer(
@@ -161,7 +161,7 @@ def test_a_consumer_gets_over_errors_on_its_way_into_a_group(walrus: Broker, req
     assert fault.used == 1
 
 
-def test_an_admin_client_is_told_an_error(walrus: Broker) -> None:
+def test_an_admin_client_gets_the_injected_error(walrus: Broker) -> None:
     walrus.fail("CreateTopics", error="POLICY_VIOLATION")
     admin = AdminClient({"bootstrap.servers": walrus.bootstrap_servers})
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
@@ -182,7 +182,7 @@ def test_clients_wait_while_the_broker_is_paused(walrus: Broker) -> None:
     assert values(walrus) == [b"hello"]
 
 
-def test_a_client_goes_on_after_a_restart(walrus: Broker) -> None:
+def test_a_client_keeps_working_after_a_restart(walrus: Broker) -> None:
     producer = Producer({"bootstrap.servers": walrus.bootstrap_servers, "reconnect.backoff.ms": 10})
     producer.produce("orders", "before")
     assert producer.flush(TIMEOUT_S) == 0
@@ -192,7 +192,7 @@ def test_a_client_goes_on_after_a_restart(walrus: Broker) -> None:
     assert values(walrus) == [b"before", b"after"]
 
 
-def test_a_killed_broker_comes_back_with_what_it_acknowledged(walrus: Broker) -> None:
+def test_a_killed_broker_keeps_its_acknowledged_records(walrus: Broker) -> None:
     producer = Producer(
         {"bootstrap.servers": walrus.bootstrap_servers, "reconnect.backoff.ms": 10, "enable.idempotence": True}
     )
@@ -217,7 +217,7 @@ def test_a_fault_can_last_until_it_is_cancelled(walrus: Broker) -> None:
     assert delivered(walrus) is None
 
 
-def test_a_fault_that_did_not_happen_fails_the_test_if_asked_to() -> None:
+def test_an_unused_fault_fails_the_test_with_assert_faults_used() -> None:
     with pytest.raises(AssertionError, match=r"fail\('Fetch', error='OFFSET_OUT_OF_RANGE'\), used 0 of 2 times"):  # noqa: SIM117
         with Broker(assert_faults_used=True) as broker:
             broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE", times=2)
@@ -225,7 +225,7 @@ def test_a_fault_that_did_not_happen_fails_the_test_if_asked_to() -> None:
         broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE")
 
 
-def test_a_failure_of_the_test_comes_before_faults_that_did_not_happen() -> None:
+def test_an_unused_fault_does_not_mask_the_tests_own_exception() -> None:
     with pytest.raises(TimeoutError), Broker(assert_faults_used=True) as broker:  # noqa: PT012
         broker.fail("Fetch", error="OFFSET_OUT_OF_RANGE")
         raise TimeoutError

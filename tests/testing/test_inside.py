@@ -1,4 +1,4 @@
-"""A test sees what the broker has, and can have it do now what takes days."""
+"""A test can inspect the broker, and trigger work that would normally take days."""
 
 from __future__ import annotations
 
@@ -53,14 +53,14 @@ def test_a_group_shows_its_members_offsets_and_lag(walrus: Broker) -> None:
     assert (group.state, group.members, walrus.lag("billing")) == ("Empty", (), 2)
 
 
-def test_an_unknown_group_has_no_lag_but_an_error(walrus: Broker) -> None:
+def test_the_lag_of_an_unknown_group_is_an_error(walrus: Broker) -> None:
     produce(walrus, "orders", (None, "1"))
     with consumer(walrus), pytest.raises(LookupError, match="no group 'biling'; there are: billing"):
         walrus.lag("biling")
 
 
 @pytest.mark.parametrize("disturb", ["expire_session", "rebalance"])
-def test_a_disturbed_consumer_joins_again_and_goes_on(walrus: Broker, disturb: str) -> None:
+def test_a_consumer_rejoins_after_an_expired_session_or_a_rebalance(walrus: Broker, disturb: str) -> None:
     produce(walrus, "orders", (None, "1"), (None, "2"))
     with consumer(walrus) as member:
         revoked = threading.Event()
@@ -78,7 +78,7 @@ def test_a_disturbed_consumer_joins_again_and_goes_on(walrus: Broker, disturb: s
         assert (after.id == before.id) is (disturb == "rebalance")
 
 
-def test_a_record_is_there_for_whoever_reads(walrus: Broker) -> None:
+def test_send_stores_a_record_despite_injected_faults(walrus: Broker) -> None:
     walrus.fail("Produce", error="UNKNOWN_SERVER_ERROR")
     walrus.create_topic("orders", partitions=2)
     sent = walrus.send("orders", "1", key="k", headers={"a": b"b"}, partition=1, timestamp_ms=1_700_000_000_000)
@@ -88,14 +88,14 @@ def test_a_record_is_there_for_whoever_reads(walrus: Broker) -> None:
     ]
 
 
-def test_waiting_for_records_returns_them_once_they_are_there(walrus: Broker) -> None:
+def test_wait_for_records_returns_when_they_arrive(walrus: Broker) -> None:
     sender = threading.Timer(0.05, produce, (walrus, "orders", (None, "1"), (None, "2")))
     sender.start()
     assert [record.value for record in walrus.wait_for_records("orders", 2)] == [b"1", b"2"]
     sender.join()
 
 
-def test_waiting_in_vain_shows_what_was_there_instead(walrus: Broker) -> None:
+def test_a_wait_that_times_out_shows_the_brokers_state(walrus: Broker) -> None:
     produce(walrus, "order", (None, "1"))
     produce(walrus, "orders", (None, "2"))
     with pytest.raises(AssertionError) as records:
@@ -121,7 +121,7 @@ async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
         walrus.wait_for_records("orders", 2, timeout=0.01)
 
 
-def test_old_records_go_once_their_time_is_over(walrus: Broker) -> None:
+def test_retention_deletes_records_after_the_clock_advances(walrus: Broker) -> None:
     walrus.create_topic("orders", retention_ms=7 * 24 * 3600 * 1000)
     produce(walrus, "orders", (None, "old"))
     walrus.apply_retention()
@@ -143,7 +143,7 @@ def test_compaction_keeps_the_last_value_of_each_key(walrus: Broker) -> None:
     ]  # fmt: skip
 
 
-def test_a_topic_goes_on_in_a_new_segment(walrus: Broker) -> None:
+def test_records_are_readable_across_a_rollover(walrus: Broker) -> None:
     produce(walrus, "orders", (None, "1"))
     walrus.roll_over("orders")
     produce(walrus, "orders", (None, "2"))
@@ -151,7 +151,7 @@ def test_a_topic_goes_on_in_a_new_segment(walrus: Broker) -> None:
 
 
 def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
-    """Its clients stay: an application may have them for all its tests."""
+    """Its clients stay connected, since an application may share them between tests."""
     with Broker() as shared:
         producer = Producer({"bootstrap.servers": shared.bootstrap_servers, "enable.idempotence": True})
         for test in range(RESETS):
@@ -169,7 +169,7 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
 
 
 @pytest.mark.slow
-def test_two_hundred_tests_share_a_broker_and_no_record_crosses_over(walrus: Broker) -> None:
+def test_no_record_leaks_between_two_hundred_tests_on_one_broker(walrus: Broker) -> None:
     costs_s = []
     for test in range(200):
         walrus.create_topic("orders")

@@ -1,4 +1,4 @@
-"""A fresh broker for each of many tests, with every client: all find all records, and nothing is left in the process.
+"""A fresh broker for each of many tests: every client reads all records, and the process leaks nothing.
 
 ``pytest -m soak -n 2 --dist load tests/testing/test_many_brokers.py`` runs 500 of them.
 """
@@ -26,7 +26,7 @@ SENT = [b"1", b"2", b"3"]
 GROUPS = ("billing", "shipping")
 TIMEOUT_S = 20.0
 MAX_CPU_S = 0.1
-"""What a broker may cost, from its start to its end. CPU time, since the machine may be busy."""
+"""The limit for starting and stopping a broker. It is CPU time, since the machine may be busy."""
 
 
 def with_confluent_kafka(bootstrap: str, topic: str) -> None:
@@ -97,8 +97,8 @@ def belongings() -> Belongings:
 
 @pytest.fixture(scope="module")
 def costs() -> Iterator[list[float]]:
-    """The CPU time of each broker. At the end, the process has no more than it had at the beginning."""
-    with Broker() as broker:  # loads what is loaded once
+    """Collects the CPU time of each broker, and checks for leaked threads and files at the end."""
+    with Broker() as broker:  # warm up
         for number, client in enumerate(CLIENTS):
             client(broker.bootstrap_servers, f"warm-up-{number}")
     before = belongings()
@@ -129,7 +129,9 @@ def check(client: Callable[[str, str], None], costs: list[float]) -> None:
 
 
 @pytest.mark.parametrize("client", CLIENTS)
-def test_each_client_finds_all_in_a_broker_of_its_own(client: Callable[[str, str], None], costs: list[float]) -> None:
+def test_each_client_reads_all_records_from_a_fresh_broker(
+    client: Callable[[str, str], None], costs: list[float]
+) -> None:
     check(client, costs)
 
 

@@ -1,4 +1,4 @@
-"""The fixture is there when it is asked for, and costs nothing until then."""
+"""The fixture is available on request, and costs nothing until then."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_pytest_does_not_rewrite_the_broker() -> None:
 
 
 @pytest.mark.walrus(num_partitions=3)
-def test_a_mark_sets_what_the_broker_goes_by(walrus: Broker) -> None:
+def test_a_mark_configures_the_broker(walrus: Broker) -> None:
     producer = Producer({"bootstrap.servers": walrus.bootstrap_servers})
     for partition in range(3):
         producer.produce("orders", str(partition), partition=partition)
@@ -69,7 +69,7 @@ def anyio_backend() -> str:
     return "asyncio"
 
 
-def test_a_failure_shows_what_the_broker_had(tmp_path: Path) -> None:
+def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
     (tmp_path / "test_failure.py").write_text(
         "def test_it_is_announced(walrus):\n"
         "    walrus.send('order', b'42')\n"

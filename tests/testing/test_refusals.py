@@ -1,4 +1,4 @@
-"""A refused request has its error where clients of every version look for it."""
+"""An injected error is in the field where clients of each version look for it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ERROR = ErrorCode.COORDINATOR_NOT_AVAILABLE
 
 
 def asked(name: str, version: int) -> Any:
-    """A request that names something, as clients of this version send it."""
+    """A non-empty request, as clients of this version send it."""
     match name:
         case "Produce":
             return ProduceRequest(

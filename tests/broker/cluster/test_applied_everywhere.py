@@ -1,4 +1,4 @@
-"""Waiting until other nodes have applied an entry: each is asked once for all who wait, and nobody waits for ever."""
+"""Waiting for other nodes to apply an entry: waiters share one request per node, and every wait has a limit."""
 
 from __future__ import annotations
 
@@ -58,12 +58,12 @@ def test_an_entry_is_awaited_on_every_node() -> None:
         others.is_at(9)
         await asyncio.wait_for(wait, 1)
         await asyncio.wait_for(others.waiting(9, 3), 1)
-        assert len(others.asked) == 2, "what is known isn't asked for"
+        assert len(others.asked) == 2, "a known index needs no request"
 
     run(scenario())
 
 
-def test_a_node_is_asked_once_for_all_who_wait() -> None:
+def test_waiters_share_one_request_per_node() -> None:
     async def scenario() -> None:
         others = Others()
         first = others.waiting(1, 2)
@@ -82,7 +82,7 @@ def test_a_node_is_asked_once_for_all_who_wait() -> None:
 
 
 @pytest.mark.parametrize("error", [PeerUnreachable("gone"), ConnectionLost("gone")])
-def test_a_node_that_cannot_be_reached_is_not_waited_for_and_asked_anew(error: Exception) -> None:
+def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: Exception) -> None:
     async def scenario() -> None:
         others = Others()
         known = others.waiting(1, 2)
@@ -95,12 +95,12 @@ def test_a_node_that_cannot_be_reached_is_not_waited_for_and_asked_anew(error: E
         await asyncio.wait_for(asyncio.gather(*waits), 1)
         others.waiting(1, 2)
         await turns()
-        assert others.asked[-1] == (2, 1), "it may have been started anew"
+        assert others.asked[-1] == (2, 1), "it may have restarted"
 
     run(scenario())
 
 
-def test_a_node_that_lags_or_is_silent_is_waited_for_as_long_as_patience_lasts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applied_everywhere, "PATIENCE_MS", 50)
 
     async def scenario() -> None:
@@ -114,7 +114,7 @@ def test_a_node_that_lags_or_is_silent_is_waited_for_as_long_as_patience_lasts(m
         await asyncio.wait_for(silent, 5)
         again = others.waiting(6, 3)
         await turns()
-        assert others.asked == [(2, 5), (3, 5)], "one question at a time"
+        assert others.asked == [(2, 5), (3, 5)], "one request at a time"
         await asyncio.wait_for(again, 5)
 
     run(scenario())
@@ -139,7 +139,7 @@ def test_others_are_answered_once_the_entry_is_applied() -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [20, 0, -1])
-def test_others_are_answered_when_their_time_is_over(timeout_ms: int) -> None:
+def test_other_nodes_get_a_response_when_their_timeout_expires(timeout_ms: int) -> None:
     async def scenario() -> None:
         here = AppliedHere()
         answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), 5)
@@ -149,7 +149,7 @@ def test_others_are_answered_when_their_time_is_over(timeout_ms: int) -> None:
     run(scenario())
 
 
-def test_no_more_wait_than_may(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_waiting_requests_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applied_everywhere, "MAX_WAITING", 2)
 
     async def scenario() -> None:

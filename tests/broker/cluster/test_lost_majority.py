@@ -1,4 +1,4 @@
-"""Nodes that are left when a majority is lost for good: one decides from then on, the others rejoin it."""
+"""Recovery after a majority is lost for good: one survivor becomes the only voter, and the others rejoin it."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ EVERYBODY = (1, 2, 3, 4, 5)
 
 
 TRAVELLED = (b"on 1", b"on 2", b"on 3", b"on 4")
-"""Records of one partition, whose segments are on one node after the other."""
+"""Records of one partition, each in a segment on a different node."""
 
 
 async def run_five(folder: Path) -> dict[int, str]:
-    """Five nodes that all vote, each with a topic of its own, stopped again; gives where each listened to others."""
+    """Start and stop five voters, each with its own topic. Return their internal addresses."""
     async with AsyncExitStack() as stack:
         nodes: list[Node] = []
         for node_id in EVERYBODY:
@@ -48,7 +48,7 @@ async def run_five(folder: Path) -> dict[int, str]:
 
 
 async def values_of(wire: Wire, topic: str, count: int) -> list[bytes | None]:
-    """So many records, from the beginning, though some are on another node."""
+    """Read the first ``count`` values, including those stored on other nodes."""
     values: list[bytes | None] = []
     offset = 0
     async with asyncio.timeout(PATIENCE_S):
@@ -60,7 +60,7 @@ async def values_of(wire: Wire, topic: str, count: int) -> list[bytes | None]:
     return values
 
 
-def test_another_node_that_is_left_rejoins_with_its_partitions_and_a_lost_one_cannot(tmp_path: Path) -> None:
+def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp_path: Path) -> None:
     async def scenario() -> None:
         addresses = await run_five(tmp_path)
         member = StoppedMember(str(tmp_path / "1"))
@@ -75,7 +75,7 @@ def test_another_node_that_is_left_rejoins_with_its_partitions_and_a_lost_one_ca
             await until(lambda: two.image.is_live(2) and len(one.image.live_nodes) == 2)
             assert voters(one) == voters(two) == {1}
             led = {topic.name: topic.partitions[0].open.leader for topic in two.image.topics.values()}
-            last_leader = led.pop("of-1")  # each node that stopped handed on what was in use
+            last_leader = led.pop("of-1")  # each node handed over its active partitions when it stopped
             assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
             one.image.check()
             async with await Wire.to({1: one, 2: two}[last_leader]) as wire:
@@ -88,7 +88,7 @@ def test_another_node_that_is_left_rejoins_with_its_partitions_and_a_lost_one_ca
     asyncio.run(scenario())
 
 
-def test_what_cannot_be_recovered_or_need_not_be_is_left_alone(tmp_path: Path) -> None:
+def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path / "1"):
             pass

@@ -1,4 +1,4 @@
-"""How far the members are: the controller knows, the others ask it."""
+"""The members' progress in the metadata log: the controller tracks it, and the other nodes ask the controller."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def known(view: DescribeMembersResponse) -> dict[int, bool]:
     return {member.node_id: member.log_end != UNKNOWN for member in view.members}
 
 
-def test_any_node_says_what_the_controller_says(tmp_path: Path) -> None:
+def test_every_node_reports_the_controllers_view(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three):
             assert known(others(one).facts.own_view()) == {1: True, 2: True, 3: True}
@@ -34,7 +34,7 @@ def test_any_node_says_what_the_controller_says(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_where_the_controller_doesnt_answer_a_node_says_what_it_knows(
+def test_a_node_reports_its_own_view_if_the_controller_is_unreachable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def cut_off(*_: object) -> None:
@@ -51,7 +51,7 @@ def test_where_the_controller_doesnt_answer_a_node_says_what_it_knows(
     asyncio.run(scenario())
 
 
-def test_a_member_that_lags_is_told_of_as_such(tmp_path: Path) -> None:
+def test_a_lagging_member_is_reported_as_lagging(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three):
             await three.stop()

@@ -1,4 +1,4 @@
-"""How a member hears that it was removed, where only a controller's word counts, and has the log say where it is."""
+"""How a member learns from the controller that it was removed, and how it updates its address in the log."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ PATIENCE_S = 10.0
 
 
 class FakeNode:
-    """What Membership asks of a node, and tells it."""
+    """The parts of a node that Membership uses."""
 
     def __init__(self, *seeds: Address) -> None:
         self.node_id = 3
@@ -51,7 +51,7 @@ class FakeNode:
 
 
 class FakeTransport:
-    """Answers by address; who has no answer can't be reached."""
+    """Returns a fixed response for each address. Other addresses are unreachable."""
 
     def __init__(self, answers: dict[Address, JoinClusterResponse]) -> None:
         self.answers = answers
@@ -75,7 +75,7 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 def watching(
     node: FakeNode, transport: FakeTransport, *, here: JoinClusterResponse = NO_CONTROLLER
 ) -> tuple[Membership, list[JoinClusterRequest]]:
-    """A watch, and what the node is asked itself; ``here`` is its own answer."""
+    """Return a Membership and the requests that it sends to its own node, which responds with ``here``."""
     asked_here = []
 
     async def admit(request: JoinClusterRequest) -> JoinClusterResponse:
@@ -101,7 +101,7 @@ async def watched(
     until: Callable[[], bool],
     watch: Membership | None = None,
 ) -> None:
-    """Have the node watch until something holds, or it was expelled."""
+    """Run the membership watch until the condition holds or the node is expelled."""
     transport.addresses = addresses
     task = asyncio.create_task((watch or watching(node, transport)[0]).watch())
     try:
@@ -117,7 +117,9 @@ async def watched(
     [{ONE: GONE}, {ONE: ASK_TWO, TWO: GONE}, {TWO: GONE}],
     ids=["told at once", "sent on to the controller", "the first can't be reached"],
 )
-def test_who_hears_of_no_controller_asks_and_is_told(answers: dict[Address, JoinClusterResponse]) -> None:
+def test_a_node_without_a_controller_asks_around_and_learns_of_its_removal(
+    answers: dict[Address, JoinClusterResponse],
+) -> None:
     async def scenario() -> None:
         node = FakeNode()
         await watched(node, FakeTransport(answers), (ONE, TWO), lambda: False)
@@ -137,7 +139,9 @@ def test_who_hears_of_no_controller_asks_and_is_told(answers: dict[Address, Join
     ],
     ids=["nobody there", "nobody knows a controller", "it is a member", "not decided", "the controller is gone"],
 )
-def test_without_that_word_it_goes_on_asking(answers: dict[Address, JoinClusterResponse]) -> None:
+def test_a_node_keeps_asking_until_a_controller_confirms_its_removal(
+    answers: dict[Address, JoinClusterResponse],
+) -> None:
     async def scenario() -> None:
         node, transport = FakeNode(), FakeTransport(answers)
         await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(ONE) >= 4)
@@ -146,7 +150,7 @@ def test_without_that_word_it_goes_on_asking(answers: dict[Address, JoinClusterR
     asyncio.run(scenario())
 
 
-def test_who_has_a_controller_asks_nobody_unless_the_log_says_that_it_was_removed() -> None:
+def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal() -> None:
     async def scenario() -> None:
         node, transport = FakeNode(), FakeTransport({ONE: GONE})
         node.leader = 1
@@ -161,7 +165,7 @@ def test_who_has_a_controller_asks_nobody_unless_the_log_says_that_it_was_remove
     asyncio.run(scenario())
 
 
-def test_it_withdraws_when_the_image_says_that_it_was_removed() -> None:
+def test_a_node_withdraws_when_the_image_shows_its_removal() -> None:
     async def scenario() -> None:
         node = FakeNode()
         watch, _ = watching(node, FakeTransport({}))
@@ -174,7 +178,7 @@ def test_it_withdraws_when_the_image_says_that_it_was_removed() -> None:
     asyncio.run(scenario())
 
 
-def test_who_hears_of_no_controller_asks_where_the_setting_join_says_too() -> None:
+def test_a_node_without_a_controller_also_tries_the_join_addresses() -> None:
     async def scenario() -> None:
         node, transport = FakeNode(TWO), FakeTransport({TWO: GONE})
         await watched(node, transport, (ONE,), lambda: False)
@@ -183,7 +187,7 @@ def test_who_hears_of_no_controller_asks_where_the_setting_join_says_too() -> No
     asyncio.run(scenario())
 
 
-def test_who_is_elsewhere_than_the_log_says_tells_the_others_until_it_does() -> None:
+def test_a_moved_node_announces_its_address_until_the_log_has_it() -> None:
     async def scenario() -> None:
         node, transport = FakeNode(), FakeTransport({ONE: NO_CONTROLLER, TWO: JoinClusterResponse()})
         node.leader, node.in_log = 2, Address("three", 33)
@@ -198,7 +202,7 @@ def test_who_is_elsewhere_than_the_log_says_tells_the_others_until_it_does() -> 
     asyncio.run(scenario())
 
 
-def test_who_hears_of_no_controller_learns_of_members_that_its_log_lacks() -> None:
+def test_a_node_without_a_controller_discovers_members_missing_from_its_log() -> None:
     async def scenario() -> None:
         members = [Member(node_id=3, host="three", port=3), Member(node_id=5, host="five", port=5)]
         node, transport = FakeNode(), FakeTransport({ONE: JoinClusterResponse(members=members)})
@@ -208,7 +212,7 @@ def test_who_hears_of_no_controller_learns_of_members_that_its_log_lacks() -> No
     asyncio.run(scenario())
 
 
-def test_a_controller_that_is_elsewhere_than_the_log_says_takes_itself_in() -> None:
+def test_a_moved_controller_updates_its_own_address() -> None:
     async def scenario() -> None:
         node, transport = FakeNode(), FakeTransport({})
         node.leader, node.in_log = node.me.node_id, Address("three", 33)

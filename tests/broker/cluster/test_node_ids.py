@@ -16,12 +16,12 @@ from walrusmq.broker.node import Node
 
 
 def at(node: Node) -> str:
-    """Where the node can be joined."""
+    """The node's join address."""
     assert node.internal_address is not None
     return "{}:{}".format(*node.internal_address)
 
 
-def test_the_next_id_is_above_all_that_are_or_were(tmp_path: Path) -> None:
+def test_a_new_id_is_higher_than_all_current_and_former_ids(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, _, three):
             assert await one.cluster.remove_node(3) == DONE
@@ -33,7 +33,7 @@ def test_the_next_id_is_above_all_that_are_or_were(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_the_id_of_a_removed_node_isnt_taken_by_wish_either(tmp_path: Path) -> None:
+def test_a_node_cannot_join_with_the_id_of_a_removed_node(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, _, _):
             assert await one.cluster.remove_node(3) == DONE
@@ -44,7 +44,7 @@ def test_the_id_of_a_removed_node_isnt_taken_by_wish_either(tmp_path: Path) -> N
     asyncio.run(scenario())
 
 
-def test_where_there_is_none_above_a_free_one_below_is_given(tmp_path: Path) -> None:
+def test_a_lower_id_is_used_if_the_highest_possible_id_is_taken(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with (
             running_node(tmp_path / "founder", node_id=MAX_NODE_ID) as founder,

@@ -1,4 +1,4 @@
-"""What is told of the nodes of a cluster, and what is said where something isn't known."""
+"""What a node reports about the nodes in its cluster, including when some facts are unknown."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 
 
 async def described(node: Node) -> Described:
-    """What the node tells a client of its cluster."""
+    """The cluster description that the node gives to clients."""
     async with await Wire.to(node) as wire:
         await wire.ask(MetadataRequest(topics=[]), 12)
         registered = {each.id: each.listeners["CLIENT"] for each in node.image.nodes.values()}
         return await node.cluster.describe_nodes(registered.get)
 
 
-def test_each_node_tells_the_same_of_all(tmp_path: Path) -> None:
+def test_all_nodes_describe_the_cluster_the_same_way(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes:
             for node in nodes:
@@ -43,7 +43,7 @@ def test_each_node_tells_the_same_of_all(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_node_that_has_stopped_is_dead_and_that_is_no_problem(tmp_path: Path) -> None:
+def test_a_stopped_node_is_reported_as_dead_but_not_as_a_problem(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, _):
             await one.stop()
@@ -56,7 +56,7 @@ def test_a_node_that_has_stopped_is_dead_and_that_is_no_problem(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_controller_that_doesnt_answer_is_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unreachable_controller_is_reported_as_a_problem(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def cut_off(*_: object) -> None:
         raise PeerUnreachable("cut off")
 
@@ -71,12 +71,12 @@ def test_a_controller_that_doesnt_answer_is_told_of(tmp_path: Path, monkeypatch:
             ]
             assert [each.session_age_ms for each in told.nodes] == [-1] * 3
             assert [each.state for each in told.nodes] == ["silent", "live", "silent"]
-            assert [each.segments_led for each in told.nodes] == [0, 0, 0], "what the image knows is told all the same"
+            assert [each.segments_led for each in told.nodes] == [0, 0, 0], "facts from the image are still reported"
 
     asyncio.run(scenario())
 
 
-def test_who_comes_and_who_goes_is_shown_as_such(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_joining_and_leaving_nodes_show_their_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three):
             await one.log.change_members(AddLearner(7, "127.0.0.1", 1))

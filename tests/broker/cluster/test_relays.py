@@ -1,4 +1,4 @@
-"""Two nodes whose link fails are in one cluster all the same, as long as a third one reaches both."""
+"""Two nodes stay in the cluster when their link fails, as long as a third node reaches both."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.internal.relay import RelayRequest
 
 
 def cut(one: Node, other: Node) -> None:
-    """Let the two have no connection to each other any more."""
+    """Cut the link between two nodes."""
     for node, lost in ((one, other.node_id), (other, one.node_id)):
         without(others(node).peers.transport, lost)
 
@@ -28,7 +28,7 @@ def without(transport: Any, lost: int) -> None:
     transport._connection = lambda node_id, purpose: None if node_id == lost else connection(node_id, purpose)
 
 
-def test_a_node_cut_off_from_the_controller_alone_rolls_over_creates_topics_and_stays_live(tmp_path: Path) -> None:
+def test_a_node_that_cannot_reach_the_controller_directly_keeps_working(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (controller, _, node):
             async with await Wire.to(node) as wire:
@@ -50,7 +50,7 @@ def test_a_node_cut_off_from_the_controller_alone_rolls_over_creates_topics_and_
 @pytest.mark.parametrize(
     "wrong", [{"sender": 3}, {"to": 1, "api_key": RELAY_KEY}, {"to": 1, "version": 1}, {"to": 1, "body": b"\xff"}]
 )
-def test_nobody_speaks_for_others_or_has_nonsense_relayed(tmp_path: Path, wrong: dict[str, Any]) -> None:
+def test_forged_and_malformed_relay_requests_are_rejected(tmp_path: Path, wrong: dict[str, Any]) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, _, _):
             peer = Peer(2, 0, bytes(16), Purpose.CONTROL, 0, is_proven=False)

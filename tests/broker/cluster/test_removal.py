@@ -1,4 +1,4 @@
-"""What speaks against removing a node."""
+"""The checks before a node is removed."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def image(*nodes: int) -> ClusterImage:
     return Applied(*(register(node_id) for node_id in nodes)).image
 
 
-def test_a_node_goes_if_the_others_can_do_without_it() -> None:
+def test_a_node_is_removable_if_the_cluster_can_run_without_it() -> None:
     check_removable(3, image(1, 2, 3), members(1, 2, 3), {1, 2})
     check_removable(1, image(1, 2, 3), members(1, 2, 3), {1, 2, 3})
     check_removable(2, image(1, 2), members(1, 2), {1, 2})
     check_removable(1, image(1, 2), members(1, learners=(2,)), {1, 2})
 
 
-def test_a_learner_goes_though_others_are_silent_and_before_it_has_registered() -> None:
+def test_an_unregistered_learner_is_removable_while_a_voter_is_silent() -> None:
     check_removable(4, image(1, 2, 3), members(1, 2, 3, learners=(4,)), {1, 2})
 
 
@@ -44,14 +44,14 @@ def test_a_learner_goes_though_others_are_silent_and_before_it_has_registered() 
     ],
     ids=["unknown", "last", "last voter", "no majority of two", "no majority of four"],
 )
-def test_a_node_stays_that_is_needed(
+def test_an_unknown_or_essential_node_is_not_removable(
     node_id: int, configuration: Configuration, reached: set[int], error: type[KafkaError], told: str
 ) -> None:
     with pytest.raises(error, match=told):
         check_removable(node_id, image(1, 2, 3), configuration, reached)
 
 
-def test_two_that_are_asked_for_one_after_the_other_dont_leave_nobody() -> None:
+def test_two_removals_in_a_row_cannot_remove_the_last_voter() -> None:
     applied = Applied(register(1), register(2), UnregisterNode(node_id=2, incarnation=2))
     with pytest.raises(LastVoter):
         check_removable(1, applied.image, members(1, 2), {1, 2})
@@ -59,14 +59,14 @@ def test_two_that_are_asked_for_one_after_the_other_dont_leave_nobody() -> None:
         check_removable(2, applied.image, members(1, 2), {1, 2})
 
 
-def test_what_would_be_lost_is_named_whether_the_node_lives_or_not() -> None:
+def test_the_error_lists_the_partitions_that_only_a_dead_node_holds() -> None:
     applied = Applied(register(1), register(2), create(1, 3, assigned=(2,)), create(2, assigned=(1,)))
     applied.apply(EndSession(node_id=2, incarnation=2))
     with pytest.raises(NodeInUse, match=r"only copy of 3 .*topic-1-0, topic-1-1, topic-1-2\. Their records"):
         check_removable(2, applied.image, members(1, 2, 3), {1, 3})
 
 
-def test_a_long_list_is_cut() -> None:
+def test_a_long_partition_list_is_truncated() -> None:
     applied = Applied(register(1), register(2), create(1, MAX_LISTED_PARTITIONS + 2, assigned=(2,)))
     with pytest.raises(NodeInUse, match=r"only copy of 12 partition.* and 2 more\. "):
         check_removable(2, applied.image, members(1, 2, 3), {1, 3})

@@ -1,4 +1,4 @@
-"""Nodes in one process of which some are removed: whoever controls takes them out, and they serve nobody any more."""
+"""Removing in-process nodes: the controller drops them from the membership, and they stop serving clients."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 
-def test_a_controller_takes_out_whom_an_earlier_one_had_removed(tmp_path: Path) -> None:
+def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three), await Wire.to(three) as wire:
             await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
@@ -41,16 +41,14 @@ def test_a_node_that_is_asked_to_remove_itself_answers_before_it_closes(tmp_path
             answer = await wire.ask(UnregisterBrokerRequest(broker_id=3), 0)
             assert (answer.error_code, answer.error_message) == (ErrorCode.NONE, "")
             assert await wire.is_closed_by_peer()
-            assert three.image.removed_nodes == {3}, "it was let know before it was taken out"
+            assert three.image.removed_nodes == {3}, "it was notified before it was dropped"
             await until(three.has_failed.is_set)
             assert members(one) == {1, 2}
 
     asyncio.run(scenario())
 
 
-def test_a_node_that_was_taken_out_before_it_knew_asks_and_is_told(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_node_that_missed_its_removal_finds_out_by_asking(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def without_a_word(self: Removal, node_id: int) -> None:
         """The node lags."""
 
@@ -65,7 +63,7 @@ def test_a_node_that_was_taken_out_before_it_knew_asks_and_is_told(
     asyncio.run(scenario())
 
 
-def test_the_outcome_is_the_same_whoever_is_asked(tmp_path: Path) -> None:
+def test_a_removal_has_the_same_outcome_on_every_node(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three):
             unknown = [await node.cluster.remove_node(9) for node in (one, two, three)]
@@ -79,7 +77,7 @@ def test_the_outcome_is_the_same_whoever_is_asked(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_two_of_three_are_removed_at_once_and_the_third_goes_on(tmp_path: Path) -> None:
+def test_removing_two_of_three_nodes_at_once_leaves_the_third_running(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, three):
             outcomes = await asyncio.gather(one.cluster.remove_node(2), one.cluster.remove_node(3))
@@ -92,7 +90,7 @@ def test_two_of_three_are_removed_at_once_and_the_third_goes_on(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_member_that_never_registered_is_removed_and_its_id_not_given_again(tmp_path: Path) -> None:
+def test_removing_an_unregistered_member_retires_its_id(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, two, _):
             await one.log.change_members(AddLearner(7, "127.0.0.1", 1))
@@ -104,7 +102,7 @@ def test_a_member_that_never_registered_is_removed_and_its_id_not_given_again(tm
     asyncio.run(scenario())
 
 
-def test_a_node_that_was_never_there_is_removed_once(tmp_path: Path) -> None:
+def test_a_node_that_never_joined_can_only_be_removed_once(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             assert (await node.cluster.remove_node(5)).code == ErrorCode.BROKER_ID_NOT_REGISTERED
@@ -116,10 +114,10 @@ def test_a_node_that_was_never_there_is_removed_once(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_removed_node_that_was_killed_gives_its_vote_at_its_next_start_until_it_is_out(
+def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # two voters are there for a moment only, while a controller is replaced
+    # a cluster only has two voters briefly, while a controller is replaced
     monkeypatch.setattr(Admission, "on_turn", lambda self, now_s: None)
 
     async def scenario() -> None:
@@ -129,7 +127,7 @@ def test_a_removed_node_that_was_killed_gives_its_vote_at_its_next_start_until_i
                 await one.log.change_members(PromoteLearners((2,)))
                 await until(lambda: voters(two) == {1, 2})
                 with monkeypatch.context() as patched:
-                    patched.setattr(Removal, "on_turn", lambda self: None)  # it dies before the controller gets there
+                    patched.setattr(Removal, "on_turn", lambda self: None)  # the node dies before it is dropped
                     await one.proposer.propose(UnregisterNode(node_id=2, incarnation=two.me.incarnation))
                     await until(lambda: bool(two.unready_reasons()))
                     await two.stop()
@@ -145,7 +143,7 @@ def test_a_removed_node_that_was_killed_gives_its_vote_at_its_next_start_until_i
     asyncio.run(scenario())
 
 
-def test_the_only_voter_leaves_its_vote_to_the_other_node(tmp_path: Path) -> None:
+def test_removing_the_only_voter_promotes_the_other_node(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path / "1") as one:
             join = "{}:{}".format(*(one.internal_address or ()))
@@ -161,7 +159,7 @@ def test_the_only_voter_leaves_its_vote_to_the_other_node(tmp_path: Path) -> Non
 
 
 class Answers:
-    """What asking controllers gives, one after the other."""
+    """The outcomes of successive requests to the controller."""
 
     def __init__(self, *outcomes: Outcome) -> None:
         self.outcomes = list(outcomes)
@@ -192,7 +190,7 @@ REFUSED = Outcome(ErrorCode.POLICY_VIOLATION, "it holds much")
     ],
     ids=["elected later", "died, then refused", "died, and had done it", "died twice", "died, unknown", "unknown"],
 )
-def test_the_next_controller_is_asked_where_one_dies(
+def test_a_removal_is_retried_with_the_next_controller(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answers: tuple[Outcome, ...], outcome: Outcome
 ) -> None:
     asked = Answers(*answers)
@@ -214,7 +212,9 @@ def test_the_next_controller_is_asked_where_one_dies(
 @pytest.mark.parametrize(
     ("always", "told"), [(NOT_NOW, "no controller"), (LOST, "node 9 may or may not have been removed")]
 )
-def test_it_is_given_up_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, always: Outcome, told: str) -> None:
+def test_a_removal_eventually_times_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, always: Outcome, told: str
+) -> None:
     async def ask(self: Removal, node_id: int) -> Outcome:
         return always
 

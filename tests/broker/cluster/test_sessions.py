@@ -1,4 +1,4 @@
-"""Sessions in virtual time: a node's own view, the controller's, and that the first never outlives the second."""
+"""Sessions in virtual time: a session never lasts longer for the node than it does for the controller."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def watch_of(*nodes: int, elected_s: float = 0.0) -> SessionWatch:
     return watch
 
 
-def test_a_session_begins_with_the_first_answer_and_counts_from_the_sending() -> None:
+def test_a_session_starts_on_the_first_response_and_counts_from_the_send_time() -> None:
     session = registered_session()
     assert not session.is_valid(0.0)
     beat = session.beat(1.0)
@@ -37,14 +37,14 @@ def test_a_session_begins_with_the_first_answer_and_counts_from_the_sending() ->
     assert (session.left_s(1.5), session.left_s(9.0)) == (2.5, 0.0)
 
 
-def test_a_registration_begins_a_session_when_it_was_asked_for() -> None:
+def test_a_registration_starts_a_session_from_the_time_of_the_request() -> None:
     session = NodeSession(LEASE_S)
     session.registered(INCARNATION, asked_s=1.0)
     assert session.is_valid(3.9)
     assert not session.is_valid(4.0)
 
 
-def test_late_answers_shorten_nothing() -> None:
+def test_a_late_response_does_not_shorten_the_session() -> None:
     session = registered_session()
     first, second = session.beat(1.0), session.beat(2.0)
     session.answered(second)
@@ -52,7 +52,7 @@ def test_late_answers_shorten_nothing() -> None:
     assert session.valid_until_s == 5.0
 
 
-def test_an_answer_to_an_earlier_incarnation_means_nothing() -> None:
+def test_a_response_to_an_earlier_incarnation_is_ignored() -> None:
     session = registered_session()
     beat = session.beat(1.0)
     session.registered(INCARNATION + 1, NEVER_S)
@@ -60,7 +60,7 @@ def test_an_answer_to_an_earlier_incarnation_means_nothing() -> None:
     assert not session.is_valid(1.1)
 
 
-def test_the_end_of_an_incarnation_ends_its_session_alone() -> None:
+def test_ending_an_incarnation_only_ends_its_own_session() -> None:
     session = registered_session()
     session.answered(session.beat(1.0))
     assert not session.ended(INCARNATION - 1)
@@ -69,7 +69,7 @@ def test_the_end_of_an_incarnation_ends_its_session_alone() -> None:
     assert not session.is_valid(1.1)
 
 
-def test_a_heartbeat_is_answered_by_a_round_that_began_after_it_came() -> None:
+def test_only_a_round_that_started_after_a_heartbeat_confirms_it() -> None:
     watch = watch_of(1)
     assert watch.heard(1, INCARNATION, 5.0, "first") is None
     assert watch.heard(1, INCARNATION, 5.2, "second") is None
@@ -79,7 +79,7 @@ def test_a_heartbeat_is_answered_by_a_round_that_began_after_it_came() -> None:
     assert not watch.has_waiting
 
 
-def test_heartbeats_that_mean_nothing_are_refused() -> None:
+def test_invalid_heartbeats_are_rejected() -> None:
     watch = watch_of(1)
     assert watch.heard(2, INCARNATION, 1.0, None) is Refusal.NOT_REGISTERED
     assert watch.heard(1, INCARNATION - 1, 1.0, None) is Refusal.STALE_INCARNATION
@@ -93,7 +93,7 @@ def test_waiting_heartbeats_are_bounded() -> None:
     assert watch.heard(1, INCARNATION, 1.0, None) is Refusal.TOO_MANY
 
 
-def test_a_silent_node_is_given_up_once_and_a_heard_one_isnt() -> None:
+def test_only_a_silent_node_is_declared_dead_and_only_once() -> None:
     watch = watch_of(1, 2)
     watch.heard(2, INCARNATION, 3.0, None)
     assert watch.tick(PATIENCE_S - 0.01) == []
@@ -102,7 +102,7 @@ def test_a_silent_node_is_given_up_once_and_a_heard_one_isnt() -> None:
     assert watch.tick(3.0 + PATIENCE_S) == [Dead(2, INCARNATION)]
 
 
-def test_a_node_that_is_being_given_up_is_not_answered_any_more() -> None:
+def test_heartbeats_are_not_confirmed_while_a_node_is_being_declared_dead() -> None:
     watch = watch_of(1)
     assert watch.heard(1, INCARNATION, 0.5, "waits") is None
     assert watch.tick(0.5 + PATIENCE_S) == [Dead(1, INCARNATION)]
@@ -113,7 +113,7 @@ def test_a_node_that_is_being_given_up_is_not_answered_any_more() -> None:
     assert [waiting.answer_to for waiting in watch.confirmed(9.1)] == ["again"]
 
 
-def test_a_new_controller_gives_everybody_a_whole_session_to_be_heard_in() -> None:
+def test_a_new_controller_gives_every_node_a_full_session() -> None:
     watch = watch_of(1)
     watch.deposed()
     assert watch.tick(100.0) == []
@@ -122,7 +122,7 @@ def test_a_new_controller_gives_everybody_a_whole_session_to_be_heard_in() -> No
     assert watch.tick(100.0 + PATIENCE_S) == [Dead(1, INCARNATION)]
 
 
-def test_a_deposed_controller_answers_nobody() -> None:
+def test_a_deposed_controller_confirms_no_heartbeats() -> None:
     watch = watch_of(1)
     watch.heard(1, INCARNATION, 1.0, "waits")
     assert [waiting.answer_to for waiting in watch.deposed()] == ["waits"]
@@ -130,7 +130,7 @@ def test_a_deposed_controller_answers_nobody() -> None:
     assert watch.confirmed(3.0) == []
 
 
-def test_a_node_that_starts_anew_is_another_and_the_end_of_the_one_before_means_nothing() -> None:
+def test_a_restarted_node_is_unaffected_by_the_end_of_its_previous_incarnation() -> None:
     watch = watch_of(1)
     watch.registered(1, INCARNATION + 5, 3.4)
     watch.ended(1, INCARNATION)
@@ -149,7 +149,7 @@ def test_a_snapshot_replaces_all_sessions() -> None:
 
 
 DRIFT = MARGIN_S / PATIENCE_S * 0.9
-"""Clocks that differ by more than the margin, over a session, are beyond what leases can bear."""
+"""Leases only work if the clocks drift apart by less than the margin during a session."""
 
 
 @given(
@@ -162,15 +162,15 @@ DRIFT = MARGIN_S / PATIENCE_S * 0.9
     ),
     changes_at=st.lists(st.floats(0.5, 15.0), max_size=3).map(sorted),
 )
-def test_no_session_outlives_what_the_controllers_believe(
+def test_a_session_is_never_valid_after_the_node_is_declared_dead(
     rate: float,
     other_rate: float,
     beats: list[tuple[float, float, float, bool, bool]],
     changes_at: list[float],
 ) -> None:
-    """Heartbeats and answers are lost and late; controllers follow each other; the clocks of all run differently.
+    """Heartbeats and responses get lost or delayed, controllers change, and clocks drift.
 
-    Of each round it is only known that it began after the heartbeat came and ended before the next election.
+    A round is only assumed to start after the heartbeat arrives and to end before the next election.
     """
     session = registered_session()
     elections = [0.0, *changes_at]
@@ -209,7 +209,7 @@ def test_no_session_outlives_what_the_controllers_believe(
             return
 
 
-def test_when_a_node_was_heard_stays_known_after_it_was_given_up_and_until_it_is_removed() -> None:
+def test_the_last_heartbeat_time_is_kept_until_the_node_is_removed() -> None:
     watch = watch_of(1, 2)
     watch.heard(1, INCARNATION, 1.0, "a")
     watch.heard(2, INCARNATION, 2.0, "b")
@@ -223,7 +223,7 @@ def test_when_a_node_was_heard_stays_known_after_it_was_given_up_and_until_it_is
     assert watch.heard_s() == {1: 1.0, 3: 4.0}
 
 
-def test_a_controller_that_is_deposed_knows_of_nobody_any_more() -> None:
+def test_a_deposed_controller_forgets_all_heartbeat_times() -> None:
     watch = watch_of(1)
     watch.heard(1, INCARNATION, 1.0, "a")
     watch.deposed()

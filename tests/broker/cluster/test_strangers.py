@@ -1,4 +1,4 @@
-"""Nodes that aren't members, or aren't sane: whatever they send, this node and its metadata stay as they are."""
+"""Requests from non-members and misbehaving members can't harm a node or its metadata."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ GUEST = 2
 
 @asynccontextmanager
 async def met_by(node: Node, node_id: int) -> AsyncIterator[RawDialer]:
-    """A connection to the node by somebody who says that this is his id."""
+    """A connection to the node from a peer that claims this id."""
     assert node.internal_address is not None
     async with RawDialer.to(Address(*node.internal_address)) as dialer:
         await dialer.greet(Identity(node.cluster_id, node_id, bytes(16)))
@@ -48,7 +48,7 @@ async def answer(dialer: RawDialer, request: Any, response: type) -> Any:
 
 
 def leaders_messages(sender: int, to: int, term: int) -> list[Message]:
-    """What somebody sends who leads, or wants to."""
+    """The messages that a leader or candidate sends."""
     return [
         AppendRequest(sender=sender, to=to, term=term, prev_index=0, prev_term=0, commit=0, round=1),
         VoteRequest(sender=sender, to=to, term=term + 1, last_index=1 << 40, last_term=term, is_transfer=True),
@@ -57,7 +57,7 @@ def leaders_messages(sender: int, to: int, term: int) -> list[Message]:
 
 
 @pytest.mark.parametrize("node_id", [STRANGER, GUEST], ids=["a stranger", "a learner"])
-def test_who_has_no_vote_cannot_depose_a_controller(tmp_path: Path, node_id: int) -> None:
+def test_a_non_voter_cannot_depose_the_controller(tmp_path: Path, node_id: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, met_by(node, node_id) as dialer:
             await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
@@ -70,7 +70,7 @@ def test_who_has_no_vote_cannot_depose_a_controller(tmp_path: Path, node_id: int
     asyncio.run(scenario())
 
 
-def test_a_stranger_may_ask_to_join_and_for_nothing_else(tmp_path: Path) -> None:
+def test_a_non_member_can_only_ask_to_join(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, met_by(node, STRANGER) as dialer:
             command = ForwardProposeRequest(timeout_ms=1_000, command=encode_command(topic("t")))
@@ -108,9 +108,7 @@ def topic(name: str, *, partitions: int = 1, **configs: str) -> CreateTopic:
     ],
     ids=["unknown type", "nothing", "too long", "illegal name", "unreadable config", "too many partitions"],
 )
-def test_a_members_command_that_no_node_could_live_with_is_refused(
-    tmp_path: Path, command: bytes, code: ErrorCode
-) -> None:
+def test_an_invalid_command_from_a_member_is_rejected(tmp_path: Path, command: bytes, code: ErrorCode) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
             await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
@@ -123,7 +121,7 @@ def test_a_members_command_that_no_node_could_live_with_is_refused(
     asyncio.run(scenario())
 
 
-def test_a_member_speaks_for_itself_alone(tmp_path: Path) -> None:
+def test_a_member_cannot_send_heartbeats_for_another_node(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
             await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))

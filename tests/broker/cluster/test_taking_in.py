@@ -1,4 +1,4 @@
-"""The addresses that a controller takes from nodes that join or come back."""
+"""Which addresses the controller accepts from joining and returning nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 
 
 async def answer(controller: Node, host: str, port: int, *, member: int | None = None) -> ErrorCode:
-    """What the controller says to a newcomer, or to a member, at that address."""
+    """The controller's response to a new node, or to a member, at this address."""
     request = JoinClusterRequest(
         node_id=-1 if member is None else member,
         cluster_id=None if member is None else controller.me.cluster_id,
@@ -35,13 +35,13 @@ def address_in_log(node: Node, node_id: int) -> tuple[str, int]:
     return member.host, member.port
 
 
-def test_no_node_is_put_where_none_can_be(tmp_path: Path) -> None:
+def test_an_unusable_address_is_rejected(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as (one, _, three):
             for host, port in [("", 9093), ("h" * 256, 9093), ("127.0.0.1", 0), ("0.0.0.0", 9093), ("::", 9093)]:
                 assert await answer(one, host, port) is ErrorCode.INVALID_REQUEST
             assert await answer(one, "127.0.0.1", 0, member=3) is ErrorCode.INVALID_REQUEST
-            # who doesn't know where it is may still ask whether it is a member
+            # a node that doesn't know its address can still ask whether it is a member
             assert await answer(one, "0.0.0.0", 9093, member=3) is ErrorCode.NONE
             assert members(one) == {1, 2, 3}
             assert address_in_log(one, 3) == three.internal_address
@@ -49,9 +49,9 @@ def test_no_node_is_put_where_none_can_be(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_nodes_that_join_at_the_same_moment_get_ids_of_their_own(tmp_path: Path) -> None:
+def test_nodes_that_join_at_the_same_time_get_different_ids(tmp_path: Path) -> None:
     async def join(controller: Node, port: int) -> int:
-        """Ask until the controller has taken in a node at this port."""
+        """Retry until the controller admits a node with this port."""
         request = JoinClusterRequest(
             node_id=-1, cluster_id=None, start_id=b"start %d" % port, host="127.0.0.1", port=port,
             format_version=FORMAT_VERSION, feature_level=FEATURE_LEVEL,

@@ -1,4 +1,4 @@
-"""A single node whose first guest has vanished: it goes on, and starts again."""
+"""A single node keeps running, and can restart, after a second node joins and vanishes."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ async def creates_and_takes_records(node: Node, topic: str) -> None:
         assert only_partition(await wire.ask(produce(topic, batch_of(b"x")), 9)).error_code == 0
 
 
-def test_a_single_node_goes_on_whatever_happens_to_its_first_guest(tmp_path: Path) -> None:
+def test_the_first_node_keeps_working_after_the_second_vanishes(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, lease_ms=500) as node:
-            await node.cluster.describe_members()  # which has it meet others
+            await node.cluster.describe_members()  # this starts its cluster transport
             await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
             await node.proposer.propose(RegisterNode(node_id=GUEST))
             await until(lambda: not node.image.is_live(GUEST))

@@ -1,4 +1,4 @@
-"""Who votes: an odd number, of nodes that live."""
+"""Choosing the voters: an odd number of live nodes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def decided(
     voters: set[int], learners: set[int] = frozenset(), *, leaving: set[int] = NOBODY, able: set[int] | None = None,
     silent: set[int] = NOBODY, lost: set[int] = NOBODY,
 ) -> Change | None:  # type: ignore[assignment]  # fmt: skip
-    """What node 1 decides as the controller; all learners are able unless said otherwise."""
+    """The next change that node 1 makes as controller. By default, all learners are eligible."""
     able = learners if able is None else able
     return next_change(members(voters, learners), 1, leaving=leaving, able=able, silent=silent, lost=lost)
 
@@ -42,28 +42,28 @@ def decided(
         (set(range(1, MAX_VOTERS + 1)), {11, 12}, None),
     ],
 )
-def test_an_even_number_is_made_odd_and_grows_by_two(
+def test_the_number_of_voters_is_made_odd_and_grows_by_two(
     voters: set[int], learners: set[int], change: Change | None
 ) -> None:
     assert decided(voters, learners) == change
 
 
-def test_who_lags_or_is_silent_is_given_no_vote() -> None:
+def test_a_lagging_or_silent_learner_is_not_promoted() -> None:
     assert decided({1}, {2, 3}, able={3}) is None
     assert decided({1}, {2, 3, 4}, able={3, 4}) == PromoteLearners((3, 4))
 
 
-def test_who_is_silent_loses_the_vote_first() -> None:
+def test_a_silent_voter_is_demoted_first() -> None:
     assert decided({1, 2, 3, 4}, silent={2}) == DemoteVoter(2)
 
 
-def test_who_is_lost_gives_way_to_a_learner_or_to_an_odd_number() -> None:
+def test_a_lost_voter_is_replaced_by_a_learner() -> None:
     assert decided({1, 2, 3}, {4}, silent={3}) is None, "it may be back soon"
     assert decided({1, 2, 3}, {4}, silent={3}, lost={3}) == DemoteVoter(3)
     assert decided({1, 2}, {3, 4}, able={4}) == PromoteLearners((4,))
 
 
-def test_a_removed_node_goes_first_and_somebody_takes_the_place_of_the_last_voter() -> None:
+def test_removals_come_first_and_the_last_voter_gets_a_successor() -> None:
     assert decided({1, 2, 3}, {4, 5}, leaving={3}) is None
     assert decided({1}, {2, 3}, leaving={1}) == PromoteLearners((2,))
     assert decided({1}, {2}, leaving={1, 2}) is None
@@ -71,7 +71,7 @@ def test_a_removed_node_goes_first_and_somebody_takes_the_place_of_the_last_vote
 
 
 @given(st.sets(st.integers(2, 12)), st.sets(st.integers(2, 12)), st.sets(st.integers(2, 12)))
-def test_it_comes_to_an_end_with_an_odd_number_of_voters_that_can_all_be_reached_in_steps(
+def test_single_steps_converge_on_an_odd_number_of_reachable_voters(
     voters: set[int], nodes: set[int], lost: set[int]
 ) -> None:
     configuration = members({1, *voters}, nodes - voters)
@@ -81,7 +81,7 @@ def test_it_comes_to_an_end_with_an_odd_number_of_voters_that_can_all_be_reached
     ):
         configuration = configuration.changed(change)
         steps.append(configuration)
-        assert len(steps) < 40, "it goes round in circles"
+        assert len(steps) < 40, "it doesn't converge"
     assert len(configuration.voters) % 2 == 1
     assert 1 in configuration.voters
     assert not configuration.voters & lost

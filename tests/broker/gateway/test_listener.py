@@ -55,7 +55,7 @@ async def nodes(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Nodes
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
-    """A connection to the gateway of node 2. When it closes, nothing may be left of it."""
+    """A connection to the gateway of node 2. Closing it must release all its resources."""
     async with await Wire.through(nodes[1]) as wire:
         yield wire
     await until(lambda: not any(node.listener.connections or node.services.waiting_fetches for node in nodes))
@@ -116,7 +116,7 @@ def values_in(response: Any) -> dict[int, Any]:
     return {data.partition_index: data.error_code or [value for _, value in found_in(data)] for data in partitions}
 
 
-async def test_every_gateway_shows_the_same_broker_and_no_address_but_its_own(nodes: Nodes, wire: Wire) -> None:
+async def test_every_gateway_shows_the_same_single_broker_at_its_own_address(nodes: Nodes, wire: Wire) -> None:
     await spread_topic(wire, nodes)
     for node in nodes:
         async with await Wire.through(node) as other, await Wire.to(node) as direct:
@@ -174,7 +174,7 @@ async def test_pipelined_batches_keep_their_order_over_rotations(nodes: Nodes, w
     await rotating
 
 
-async def test_records_without_acks_arrive_although_their_producer_has_left(nodes: Nodes, wire: Wire) -> None:
+async def test_acks_0_records_arrive_after_their_producer_disconnects(nodes: Nodes, wire: Wire) -> None:
     topic = await spread_topic(wire, nodes)
     for _ in range(50):
         wire.send(produce(topic, batch_of(b"x"), acks=0), 9)
@@ -201,7 +201,7 @@ async def test_a_fetch_waits_on_all_nodes_and_its_session_survives_a_rotation(no
     assert not any(node.services.fetch_sessions for node in nodes)
 
 
-async def test_the_limits_of_a_fetch_count_for_all_nodes_together(nodes: Nodes, wire: Wire) -> None:
+async def test_fetch_limits_apply_across_all_nodes(nodes: Nodes, wire: Wire) -> None:
     topic, value = await spread_topic(wire, nodes), bytes(100_000)
     for index in range(3):
         await put(nodes, topic, value, partition=index)
@@ -253,7 +253,7 @@ async def ask_at_random(node: Node, seeds: range) -> None:
 @pytest.mark.parametrize(
     "seeds", [range(3), pytest.param(range(100), marks=[pytest.mark.soak, pytest.mark.timeout(900)])]
 )
-async def test_odd_requests_are_answered_also_while_a_node_is_down(tmp_path: Path, seeds: range) -> None:
+async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Path, seeds: range) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
         await spread_topic(wire, nodes, "t")
         await wire.ask(FindCoordinatorRequest(key="g"), 1)
@@ -263,7 +263,7 @@ async def test_odd_requests_are_answered_also_while_a_node_is_down(tmp_path: Pat
         await until(lambda: gateway(nodes[0]).memory.used_bytes == 0)
 
 
-async def test_a_connection_outlives_a_node_and_never_writes_to_a_stranger_at_its_address(tmp_path: Path) -> None:
+async def test_a_connection_survives_a_node_restart_and_never_writes_to_an_impostor(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
         topic = await spread_topic(wire, nodes)
         waiting, writing = fetch_all(topic, 0, 0, 0), produce(topic, batch_of(b"x"), partition=2)
@@ -284,7 +284,7 @@ async def test_a_connection_outlives_a_node_and_never_writes_to_a_stranger_at_it
             assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: [b"x"]}
 
 
-async def test_a_silent_node_holds_producers_back_until_it_is_given_up(
+async def test_a_silent_node_applies_backpressure_until_the_gateway_gives_up_on_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(upstreams, "CHECK_S", 0.005)

@@ -80,7 +80,7 @@ class Stage:
         return [only_partition(each.response).error_code if each.is_done else None for each in self._answers[1:]]
 
 
-async def test_refused_batches_reach_the_next_leader_first_and_it_gets_one_before_the_rest() -> None:
+async def test_refused_batches_go_to_the_next_leader_in_order_starting_with_just_one() -> None:
     stage = Stage()
     stage.send(1, 2)
     last, following = stage.change_link()

@@ -1,4 +1,4 @@
-"""What groups and offsets become when their node stops, or their topics go."""
+"""What happens to groups and offsets when their node stops or their topics are deleted."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def delete_topic(wire: Wire, name: str) -> None:
     assert answer.responses[0].error_code == 0
 
 
-def test_members_that_wait_to_join_are_told_when_the_node_stops(tmp_path: Path) -> None:
+def test_a_pending_join_gets_not_coordinator_when_the_node_stops(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
             await make_coordinator(wire)
@@ -38,7 +38,7 @@ def test_members_that_wait_to_join_are_told_when_the_node_stops(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_members_that_wait_for_assignments_are_told_when_the_node_stops(tmp_path: Path) -> None:
+def test_a_pending_sync_gets_not_coordinator_when_the_node_stops(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
             await make_coordinator(wire)
@@ -63,7 +63,7 @@ def test_members_that_wait_for_assignments_are_told_when_the_node_stops(tmp_path
     asyncio.run(scenario())
 
 
-def test_a_topic_that_is_made_again_has_no_offsets_of_the_one_before(tmp_path: Path) -> None:
+def test_a_recreated_topic_has_no_committed_offsets(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -86,7 +86,7 @@ def test_a_topic_that_is_made_again_has_no_offsets_of_the_one_before(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_the_event_loop_keeps_turning_while_many_groups_lose_a_topic(tmp_path: Path) -> None:
+def test_deleting_a_topic_that_many_groups_use_does_not_block_the_event_loop(tmp_path: Path) -> None:
     groups = 2000
 
     async def scenario() -> None:
@@ -111,7 +111,7 @@ def test_the_event_loop_keeps_turning_while_many_groups_lose_a_topic(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_a_commit_for_a_topic_that_goes_meanwhile_is_not_of_the_next_one(tmp_path: Path) -> None:
+def test_a_commit_that_races_with_a_deletion_does_not_apply_to_the_recreated_topic(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
             await make_coordinator(wire)

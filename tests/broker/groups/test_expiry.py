@@ -1,4 +1,4 @@
-"""Offsets expire by Kafka's rule (KIP-211), and groups that have nothing left with them."""
+"""Offsets expire as in Kafka (KIP-211). An empty group expires with its last offset."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIden
 
 RETENTION_MINUTES = 60
 RETENTION_MS = RETENTION_MINUTES * 60_000
-#: Versions of OffsetCommit in which a client says how long its offsets are to be kept.
+#: An OffsetCommit version in which the client sets the retention time.
 WITH_RETENTION = 4
 
 Scenario = Callable[[Node, Wire, MovedClock], Awaitable[None]]
 
 
 def run(folder: Path, *lives: Scenario) -> None:
-    """Each scenario in a life of the node of its own, all with one clock."""
+    """Run the scenarios with one clock, and restart the node between them."""
     clock = MovedClock()
 
     async def live(scenario: Scenario) -> None:
@@ -54,7 +54,7 @@ def group_ids(node: Node) -> set[str]:
     return {group.group_id for group in node.coordinator.groups()}
 
 
-def test_what_is_committed_without_members_expires_by_its_own_age(tmp_path: Path) -> None:
+def test_offsets_of_a_group_without_members_expire_individually(tmp_path: Path) -> None:
     async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
         assert await commit(wire, "g", 1) == 0
         clock.ms += RETENTION_MS // 2
@@ -78,7 +78,7 @@ def test_what_is_committed_without_members_expires_by_its_own_age(tmp_path: Path
     run(tmp_path, first, second)
 
 
-def test_what_members_have_committed_expires_after_the_last_has_left(tmp_path: Path) -> None:
+def test_subscribed_offsets_expire_only_after_the_last_member_leaves(tmp_path: Path) -> None:
     async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
         member = await stable_member(wire, "g", metadata=subscription("t"))
         given = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
@@ -92,7 +92,7 @@ def test_what_members_have_committed_expires_after_the_last_has_left(tmp_path: P
         assert (await wire.ask(LeaveGroupRequest(group_id="g", members=[identity]), 5)).error_code == 0
 
     async def second(node: Node, wire: Wire, clock: MovedClock) -> None:
-        """The moment in which the last member left is stored: the group's steady clock stood still meanwhile."""
+        """The group stores when its last member left. Its monotonic clock didn't move in the meantime."""
         group = node.coordinator.group("g")
         assert group is not None
         assert group.empty_since_ms is not None
@@ -108,7 +108,7 @@ def test_what_members_have_committed_expires_after_the_last_has_left(tmp_path: P
 
 
 @pytest.mark.parametrize("given", [{"metadata": b"junk"}, {"protocol_type": "connect"}])
-def test_nothing_expires_of_members_whose_topics_are_not_known(tmp_path: Path, given: dict[str, object]) -> None:
+def test_offsets_do_not_expire_while_the_subscriptions_are_unknown(tmp_path: Path, given: dict[str, object]) -> None:
     async def scenario(node: Node, wire: Wire, clock: MovedClock) -> None:
         member = await stable_member(wire, "g", **given)
         who = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
@@ -121,7 +121,7 @@ def test_nothing_expires_of_members_whose_topics_are_not_known(tmp_path: Path, g
 
 
 @pytest.mark.parametrize("kept_ms", [0, 1000, 10 * RETENTION_MS])
-def test_a_client_may_say_how_long_its_offset_is_kept(tmp_path: Path, kept_ms: int) -> None:
+def test_a_client_can_set_the_retention_time_of_its_offset(tmp_path: Path, kept_ms: int) -> None:
     async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
         assert await commit(wire, "g", 1, version=WITH_RETENTION, retention_time_ms=kept_ms) == 0
 
@@ -136,7 +136,7 @@ def test_a_client_may_say_how_long_its_offset_is_kept(tmp_path: Path, kept_ms: i
     run(tmp_path, first, second)
 
 
-def test_a_group_that_somebody_is_about_to_join_stays(tmp_path: Path) -> None:
+def test_a_group_with_a_pending_member_does_not_expire(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire, clock: MovedClock) -> None:
         member_id = (await wire.ask(join_request("g"), 9)).member_id
         await node.coordinator.expire_offsets()
@@ -145,7 +145,7 @@ def test_a_group_that_somebody_is_about_to_join_stays(tmp_path: Path) -> None:
     run(tmp_path, scenario)
 
 
-def test_expired_offsets_are_looked_for_all_the_time(tmp_path: Path) -> None:
+def test_the_expiry_check_runs_periodically(tmp_path: Path) -> None:
     async def scenario() -> None:
         given = {"offsets_retention_check_interval_ms": 5}
         async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
@@ -159,8 +159,8 @@ def test_expired_offsets_are_looked_for_all_the_time(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_what_is_committed_anew_while_the_old_expires_stays(tmp_path: Path) -> None:
-    """The record that removes an offset never comes behind one that stores it."""
+def test_a_new_commit_survives_the_concurrent_expiry_of_the_old_offset(tmp_path: Path) -> None:
+    """The tombstone of the old offset is never written after the new commit."""
 
     async def scenario() -> None:
         disk, clock = CrashDisk(tmp_path), MovedClock()
@@ -185,6 +185,6 @@ def test_what_is_committed_anew_while_the_old_expires_stays(tmp_path: Path) -> N
 
 
 def ends(node: Node) -> int:
-    """How many records ``__consumer_offsets`` has been given."""
+    """The number of records appended to ``__consumer_offsets``."""
     topic = node.image.topics_by_name["__consumer_offsets"]
     return sum(partition.log_end_offset for partition in node.led.by_id[topic.id].values())

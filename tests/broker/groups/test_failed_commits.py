@@ -1,4 +1,4 @@
-"""What can't be stored is answered as Kafka does, and shows nowhere."""
+"""A write that fails gets the same error as in Kafka, and has no visible effect."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def node_on(disk: CrashDisk, folder: Path, **given: object) -> AsyncIterat
         yield node, wire
 
 
-def test_a_commit_that_finds_no_room_is_not_visible_and_can_be_made_again(tmp_path: Path) -> None:
+def test_a_commit_to_a_full_disk_is_not_visible_and_can_be_retried(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (_, wire):
@@ -53,7 +53,7 @@ def test_a_commit_that_finds_no_room_is_not_visible_and_can_be_made_again(tmp_pa
     asyncio.run(scenario())
 
 
-def test_a_commit_whose_sync_fails_is_not_visible_and_can_be_made_again(tmp_path: Path) -> None:
+def test_a_commit_whose_sync_fails_is_not_visible_and_can_be_retried(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (_, wire):
@@ -82,7 +82,7 @@ def test_a_commit_is_visible_once_it_is_synced_and_not_before(tmp_path: Path) ->
     asyncio.run(scenario())
 
 
-def test_who_commits_to_a_slow_disk_is_answered_in_time(tmp_path: Path) -> None:
+def test_a_commit_to_a_slow_disk_times_out(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path, offsets_commit_timeout_ms=50) as (node, wire):
@@ -96,7 +96,7 @@ def test_who_commits_to_a_slow_disk_is_answered_in_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("call", "fault"), [("pwrite", errno.ENOSPC), ("fdatasync", errno.EIO)])
-def test_a_generation_that_is_not_stored_is_not_given_out(tmp_path: Path, call: str, fault: int) -> None:
+def test_assignments_are_withheld_if_they_cannot_be_stored(tmp_path: Path, call: str, fault: int) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (_, wire):
@@ -115,7 +115,7 @@ def test_a_generation_that_is_not_stored_is_not_given_out(tmp_path: Path, call: 
     asyncio.run(scenario())
 
 
-def test_a_group_whose_end_is_not_stored_is_still_there(tmp_path: Path) -> None:
+def test_a_group_remains_if_its_deletion_cannot_be_stored(tmp_path: Path) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path) as (_, wire):

@@ -29,7 +29,7 @@ LONG = "x" * (MAX_NAME_LENGTH + 1)
 
 
 class Driver:
-    """A group, its time, and what it answered to whom."""
+    """Drives a group in virtual time and records its responses."""
 
     def __init__(self, **limits: int) -> None:
         self.limits = GroupLimits(**limits)
@@ -61,7 +61,7 @@ class Driver:
         can_skip_assignment: bool = False,
         client_id: str = "client",
     ) -> JoinGroupResponse | None:
-        """Send a JoinGroup; the answer if it came at once. A new member gets ``name`` as its id."""
+        """Send a JoinGroup and return the response, if it is immediate. A new member gets ``name`` as its id."""
         request = JoinGroupRequest(
             group_id="g",
             session_timeout_ms=SESSION_MS,
@@ -98,7 +98,7 @@ class Driver:
         self.group.heartbeat(name, instance, self.group.generation, self.now_ms)
 
     def after(self, ms: int) -> None:
-        """Let time go on, with every deadline kept."""
+        """Advance the time, stopping at every deadline."""
         end = self.now_ms + ms
         while self.group.next_deadline_ms is not None and self.group.next_deadline_ms <= end:
             self.now_ms = max(self.now_ms, self.group.next_deadline_ms)
@@ -107,7 +107,7 @@ class Driver:
         self.now_ms = end
 
     def stable(self, *names: str, instances: bool = False) -> None:
-        """Have these members in a stable generation."""
+        """Bring the group to a stable generation with these members."""
         for name in names:
             self.join(name, instance=f"i-{name}" if instances else None)
         if len(names) > 1:
@@ -143,7 +143,7 @@ def test_a_lone_member_is_answered_at_once_and_leads() -> None:
     assert driver.group.state is GroupState.COMPLETING_REBALANCE
 
 
-def test_an_assignment_is_given_out_once_it_is_stored() -> None:
+def test_an_assignment_is_sent_once_it_is_stored() -> None:
     driver = Driver()
     driver.join("a")
     assert driver.sync("a", a=b"all") is None
@@ -153,7 +153,7 @@ def test_an_assignment_is_given_out_once_it_is_stored() -> None:
     assert driver.group.state is GroupState.STABLE
 
 
-def test_a_failed_store_has_the_members_join_again() -> None:
+def test_a_failed_store_makes_the_members_rejoin() -> None:
     driver = Driver()
     driver.join("a")
     driver.sync("a", a=b"all")
@@ -174,7 +174,7 @@ def test_a_second_member_makes_the_first_rejoin() -> None:
     assert (driver.joined["b"].generation_id, driver.joined["b"].members) == (2, [])
 
 
-def test_a_member_that_does_not_rejoin_is_out_after_the_rebalance_timeout() -> None:
+def test_a_member_that_does_not_rejoin_is_removed_after_the_rebalance_timeout() -> None:
     driver = Driver()
     driver.stable("a")
     driver.join("b")
@@ -188,7 +188,7 @@ def test_a_member_that_does_not_rejoin_is_out_after_the_rebalance_timeout() -> N
     assert list(driver.group.members) == ["b"]
 
 
-def test_a_silent_member_is_out_after_its_session() -> None:
+def test_a_silent_member_is_removed_after_the_session_timeout() -> None:
     driver = Driver()
     driver.stable("a", "b")
     driver.after(SESSION_MS // 2)
@@ -200,7 +200,7 @@ def test_a_silent_member_is_out_after_its_session() -> None:
         driver.heartbeat("b")
 
 
-def test_a_group_that_its_last_member_leaves_is_empty_and_stored() -> None:
+def test_a_group_is_stored_as_empty_when_its_last_member_leaves() -> None:
     driver = Driver()
     driver.stable("a")
     driver.now_ms += 5
@@ -223,7 +223,7 @@ def test_members_that_wait_for_assignments_rejoin_when_the_leader_leaves() -> No
     assert driver.synced["b"].error_code == ErrorCode.REBALANCE_IN_PROGRESS
 
 
-def test_a_member_that_never_syncs_is_out() -> None:
+def test_a_member_that_never_syncs_is_removed() -> None:
     driver = Driver()
     driver.join("a")
     for _ in range(REBALANCE_MS // 5_000):
@@ -253,7 +253,7 @@ def test_an_unused_member_id_is_forgotten() -> None:
     assert driver.group.is_empty
 
 
-def test_most_votes_choose_among_the_protocols_that_all_can_do() -> None:
+def test_the_common_protocol_with_the_most_votes_wins() -> None:
     driver = Driver()
     driver.join("a", protocols=(("x", b""), ("y", b"ay")))
     driver.join("b", protocols=(("z", b""), ("y", b"by"), ("x", b"")))
@@ -266,7 +266,7 @@ def test_most_votes_choose_among_the_protocols_that_all_can_do() -> None:
 @pytest.mark.parametrize(
     ("protocol_type", "protocols"), [("connect", (("range", b""),)), ("consumer", (("other", b""),))]
 )
-def test_a_member_whose_protocols_do_not_fit_is_refused(
+def test_a_member_with_incompatible_protocols_is_rejected(
     protocol_type: str, protocols: tuple[tuple[str, bytes], ...]
 ) -> None:
     driver = Driver()
@@ -277,7 +277,7 @@ def test_a_member_whose_protocols_do_not_fit_is_refused(
     assert driver.group.state is GroupState.STABLE
 
 
-def test_a_full_group_takes_nobody_else() -> None:
+def test_a_full_group_rejects_new_members() -> None:
     driver = Driver(max_size=1)
     driver.stable("a")
     answer = driver.join("b")
@@ -286,7 +286,7 @@ def test_a_full_group_takes_nobody_else() -> None:
     assert driver.group.state is GroupState.STABLE
 
 
-def test_a_group_that_has_become_too_full_goes_on_without_the_last_that_rejoins() -> None:
+def test_an_oversized_group_drops_the_last_member_to_rejoin() -> None:
     driver = Driver()
     driver.stable("a", "b")
     value = stored_value(driver.group, driver.now_ms, None)
@@ -299,7 +299,7 @@ def test_a_group_that_has_become_too_full_goes_on_without_the_last_that_rejoins(
 
 
 @pytest.mark.parametrize("ending", ["rebalance", "failed store"])
-def test_a_member_has_a_whole_session_after_it_has_waited_for_assignments(ending: str) -> None:
+def test_a_member_gets_a_full_session_after_waiting_for_its_assignment(ending: str) -> None:
     driver = Driver()
     driver.stable("a", "b")
     for name in ("a", "b"):
@@ -353,7 +353,7 @@ def test_a_static_leader_comes_back_without_a_rebalance(can_skip_assignment: boo
     driver.heartbeat("b", "i-b")
 
 
-def test_a_static_member_whose_return_is_not_stored_stays_who_it_was() -> None:
+def test_a_static_member_keeps_its_old_id_if_its_rejoin_cannot_be_stored() -> None:
     driver = Driver()
     driver.stable("a", instances=True)
     driver.join("a2", instance="i-a")
@@ -379,7 +379,7 @@ def test_static_members_are_awaited_until_their_sessions_end() -> None:
     assert list(driver.group.members) == ["a"]
 
 
-def test_a_lost_join_answer_is_given_again() -> None:
+def test_a_retried_join_gets_the_same_generation() -> None:
     driver = Driver()
     driver.stable("a", "b")
     answer = driver.join("b", member_id="b")
@@ -395,7 +395,7 @@ def test_a_leader_that_joins_again_starts_a_rebalance() -> None:
     assert driver.group.state is GroupState.PREPARING_REBALANCE
 
 
-def test_an_older_join_of_the_same_member_is_answered() -> None:
+def test_a_second_join_from_a_member_fails_its_pending_join() -> None:
     driver = Driver()
     driver.stable("a", "b")
     driver.join("a", member_id="a")
@@ -439,7 +439,7 @@ def test_a_sync_for_another_protocol_is_refused(field: str, value: str) -> None:
     assert driver.synced["a"].error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
-def test_a_restored_group_goes_on_with_its_members() -> None:
+def test_a_restored_group_keeps_its_members() -> None:
     driver = Driver()
     driver.stable("a", "b", instances=True)
     value = stored_value(driver.group, driver.now_ms, None)
@@ -455,7 +455,7 @@ def test_a_restored_group_goes_on_with_its_members() -> None:
     assert list(driver.group.members) == ["a"]
 
 
-def test_a_retired_group_answers_who_waits_and_takes_nobody() -> None:
+def test_a_retired_group_fails_pending_and_new_requests() -> None:
     driver = Driver()
     driver.stable("a")
     driver.join("b")
@@ -466,7 +466,7 @@ def test_a_retired_group_answers_who_waits_and_takes_nobody() -> None:
         driver.heartbeat("a")
 
 
-def test_a_description_tells_what_members_do_once_they_are_stable() -> None:
+def test_a_description_only_has_metadata_and_assignments_once_the_group_is_stable() -> None:
     driver = Driver()
     driver.join("a")
     answer = described(driver.group)
@@ -479,7 +479,7 @@ def test_a_description_tells_what_members_do_once_they_are_stable() -> None:
     assert (answer.members[0].member_metadata, answer.members[0].member_assignment) == (b"r", b"all")
 
 
-def test_the_topics_of_a_consumer_group_are_read_and_are_unknown_where_one_member_sends_garbage() -> None:
+def test_subscribed_topics_are_unknown_if_one_member_sends_garbage() -> None:
     driver = Driver()
     subscription = b"\0\1" + b"\0\0\0\2\0\1x\0\1y" + b"\xff\xff\xff\xff" + b"\0\0\0\0"
     driver.join("a", protocols=(("range", subscription),))
@@ -488,7 +488,7 @@ def test_the_topics_of_a_consumer_group_are_read_and_are_unknown_where_one_membe
     assert driver.group.subscribed_topics() is None
 
 
-def test_protocol_names_that_nobody_has_any_more_are_forgotten() -> None:
+def test_unused_protocol_names_are_forgotten() -> None:
     driver = Driver()
     driver.join("stays", protocols=(("range", b""),))
     for count in range(100):
@@ -498,7 +498,7 @@ def test_protocol_names_that_nobody_has_any_more_are_forgotten() -> None:
     assert set(driver.group.members.protocol_counts) == {"range"}
 
 
-def test_a_member_that_makes_the_group_too_large_to_be_stored_is_taken_out() -> None:
+def test_a_member_that_makes_the_group_too_large_to_store_is_removed() -> None:
     driver = Driver(max_record_bytes=1000)
     driver.stable("a")
     assert driver.join("large", protocols=(("range", bytes(985)),)) is None
@@ -508,7 +508,7 @@ def test_a_member_that_makes_the_group_too_large_to_be_stored_is_taken_out() -> 
     assert driver.joined["large"].error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
 
 
-def test_who_has_most_leaves_when_a_group_turns_out_too_large_to_be_stored() -> None:
+def test_the_largest_member_is_removed_if_storing_the_group_fails_on_size() -> None:
     driver = Driver()
     driver.stable("a", "b")
     driver.join("b", member_id="b", protocols=(("range", bytes(2000)),))
@@ -521,7 +521,7 @@ def test_who_has_most_leaves_when_a_group_turns_out_too_large_to_be_stored() -> 
     assert list(driver.group.members) == ["a"]
 
 
-def test_a_leader_that_assigns_to_more_members_than_a_group_may_have_is_refused() -> None:
+def test_more_assignments_than_the_maximum_group_size_are_rejected() -> None:
     driver = Driver(max_size=2)
     driver.join("a")
     answer = driver.sync("a", a=b"", b=b"", c=b"")

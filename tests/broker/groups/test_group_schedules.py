@@ -14,12 +14,12 @@ INSTANCES = st.sampled_from(["i-1", "i-2", "i-3"])
 VERSIONS = st.sampled_from([3, 5, 9])
 METADATA = st.sampled_from([b"x", b"y"])
 TIMES_MS = st.sampled_from([3_000, 500, 3, 0, 11_000, 40_000])
-#: After so long without faults every member has had its sessions, its rebalances and its first patience.
+#: After this long without faults, every session, rebalance and initial join has timed out.
 CALM_MS = 10 * (SESSION_MS + REBALANCE_MS)
 
 
 class Schedules(RuleBasedStateMachine):
-    """What must hold at each moment is in `GroupWorld`; here is what happens, and how it must end."""
+    """The events and the expected end state. `GroupWorld` checks the invariants."""
 
     clients = Bundle("clients")
 
@@ -56,7 +56,7 @@ class Schedules(RuleBasedStateMachine):
 
     @rule(target=clients, instance_id=INSTANCES, metadata=METADATA, after_ms=TIMES_MS)
     def start_static(self, instance_id: str, metadata: bytes, after_ms: int) -> GroupClient:
-        """Perhaps while another process has the instance id."""
+        """Another process may still be using the instance id."""
         self.world.run(after_ms)
         return self._started(instance_id, 5, metadata)
 
@@ -97,14 +97,14 @@ class Schedules(RuleBasedStateMachine):
 
     @rule(client=clients, generations_ago=st.integers(0, 3), after_ms=TIMES_MS)
     def arrive_late(self, client: GroupClient, generations_ago: int, after_ms: int) -> None:
-        """Requests that have been on their way for long arrive, perhaps after the process that sent them has ended."""
+        """Deliver long-delayed requests, possibly after their sender has exited."""
         self.world.run(after_ms)
         if generations_ago < len(client.identities):
             self.world.late(*client.identities[-1 - generations_ago])
 
     @rule(instance_id=INSTANCES)
     def remove_static(self, instance_id: str) -> None:
-        """As an administrator does it (KIP-345)."""
+        """Remove a static member as an administrator would (KIP-345)."""
         self.world.leave("", instance_id)
 
     @rule(failing=st.integers(0, 2), store_ms=TIMES_MS)

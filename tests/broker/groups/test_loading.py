@@ -1,4 +1,4 @@
-"""What is stored is read beside all other work, and nobody is told anything wrong meanwhile."""
+"""Stored groups load in the background, and clients get no wrong answers in the meantime."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 
 GROUPS = 300
 OFFSETS_PER_GROUP = 100
-#: Requests that another client is answered while all that is read, at the least.
+#: The minimum number of requests that another client completes during the load.
 ANSWERED_MEANWHILE = 20
 
 
 async def fill(node: Node, groups: int) -> None:
-    """Commit many offsets, past the wire."""
+    """Commit many offsets directly, without requests."""
     topic_id = node.image.topics_by_name["t"].id
     errors: list[KafkaError | None] = []
     for number in range(groups):
@@ -49,7 +49,7 @@ async def fill(node: Node, groups: int) -> None:
 
 
 async def refusals(wire: Wire, group: str) -> dict[str, int]:
-    """What each kind of request for a group is answered."""
+    """The error code for each type of group request."""
     member = StaticMember(group, "m", 1)
     leaving = LeaveGroupRequest(group_id=group, members=[MemberIdentity(member_id="m")])
     return {
@@ -66,7 +66,7 @@ async def refusals(wire: Wire, group: str) -> dict[str, int]:
     }
 
 
-def test_other_requests_are_answered_while_much_is_read(tmp_path: Path) -> None:
+def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, offsets_topic_num_partitions=1) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -84,7 +84,7 @@ def test_other_requests_are_answered_while_much_is_read(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_who_asks_meanwhile_is_told_to_come_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_requests_get_load_in_progress_during_the_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         monkeypatch.setattr(coordinator_module, "LOAD_AGAIN_S", 0.01)
         monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 0.01)
@@ -101,7 +101,7 @@ def test_who_asks_meanwhile_is_told_to_come_again(tmp_path: Path, monkeypatch: p
         async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
             for group in ("g", "another"):
                 answers = await refusals(wire, group)
-                assert answers.pop("heartbeat") == 0, "who beats stays in its group"
+                assert answers.pop("heartbeat") == 0, "a member that sends heartbeats stays in its group"
                 assert answers == dict.fromkeys(answers, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
             assert node.coordinator.is_loading
             disk.heal()
@@ -117,7 +117,7 @@ def test_who_asks_meanwhile_is_told_to_come_again(tmp_path: Path, monkeypatch: p
 
 
 @pytest.mark.parametrize("partitions", [1, 7, 53])
-def test_groups_are_found_again_in_any_number_of_partitions(tmp_path: Path, partitions: int) -> None:
+def test_groups_are_reloaded_with_any_number_of_partitions(tmp_path: Path, partitions: int) -> None:
     groups = ["", "g", "a-rather-long-name" * 5, "\u00e4\U0001f600", *(f"group-{number}" for number in range(30))]
 
     async def scenario() -> None:
@@ -126,7 +126,7 @@ def test_groups_are_found_again_in_any_number_of_partitions(tmp_path: Path, part
             await create_topic(wire, "t")
             for offset, group in enumerate(groups):
                 assert await commit(wire, group, offset) == 0
-        # a setting that has changed since counts for nothing: the topic has the partitions that it was made with
+        # changing the setting has no effect: the topic keeps the partitions it was created with
         async with running_node(tmp_path, offsets_topic_num_partitions=2) as node, await Wire.to(node) as wire:
             await loaded(node)
             assert len(node.image.topics_by_name["__consumer_offsets"].partitions) == partitions

@@ -1,4 +1,4 @@
-"""What groups and offsets hold in memory is bounded, and the bound hits whoever fills it."""
+"""The memory for groups and offsets is limited, and the limit only affects the client that uses it up."""
 
 from __future__ import annotations
 
@@ -56,13 +56,13 @@ def test_one_client_gets_half_of_the_memory_for_its_groups(
                 "refusing new groups, members and offsets from /127.0.0.1: it holds 0 MB of the 0 MB in use, and"
                 " max.groups.bytes is 1 MB"
             ]
-            assert await member.heartbeat(wire) == 0, "who is there stays"
+            assert await member.heartbeat(wire) == 0, "existing members stay"
             assert memory(node).has_room("/another", 100_000)
 
     asyncio.run(scenario())
 
 
-def test_groups_form_though_somebody_has_filled_the_offsets(tmp_path: Path) -> None:
+def test_groups_still_form_after_a_client_fills_its_share_with_offsets(tmp_path: Path) -> None:
     async def check_groups_form(wire: Wire, group_id: str) -> None:
         member = await stable_member(wire, group_id)
         who = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
@@ -79,7 +79,7 @@ def test_groups_form_though_somebody_has_filled_the_offsets(tmp_path: Path) -> N
                 count += 1
             assert code == ErrorCode.INVALID_COMMIT_OFFSET_SIZE
             assert LIMIT_BYTES * 0.45 < memory(node).used <= LIMIT_BYTES / 2
-            assert await commit(wire, "g0", 1, metadata="y" * 1000) == 0, "what takes no more room is stored"
+            assert await commit(wire, "g0", 1, metadata="y" * 1000) == 0, "a commit of the same size is stored"
             await check_groups_form(wire, "new")
             used = memory(node).used
         async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
@@ -104,7 +104,7 @@ def test_a_member_that_grows_too_large_is_refused_and_one_that_shrinks_is_not(tm
     asyncio.run(scenario())
 
 
-def test_what_has_gone_makes_room(tmp_path: Path) -> None:
+def test_deleting_groups_frees_their_memory(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -125,7 +125,7 @@ def test_what_has_gone_makes_room(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_the_log_says_again_that_there_is_no_room_once_there_had_been_much(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_out_of_memory_warning_repeats_only_after_memory_was_freed(caplog: pytest.LogCaptureFixture) -> None:
     held = GroupsMemory(LIMIT_BYTES)
     for _ in range(2):
         held.take("a", LIMIT_BYTES)
@@ -136,7 +136,7 @@ def test_the_log_says_again_that_there_is_no_room_once_there_had_been_much(caplo
     assert len(caplog.records) == 2
 
 
-def test_one_client_gets_half_of_the_places_for_those_about_to_join() -> None:
+def test_one_client_gets_half_of_the_pending_member_slots() -> None:
     pending = PendingMembers(GroupsMemory())
 
     def added(host: str) -> int:

@@ -1,4 +1,4 @@
-"""Which partition of ``__consumer_offsets`` has a group, and what is kept of its id for that."""
+"""Mapping a group id to its ``__consumer_offsets`` partition, and caching the result."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ def java_hash(text: str) -> int:
 
 
 @pytest.mark.parametrize("length", [0, 1, 10, MAX_KEPT_LENGTH, MAX_KEPT_LENGTH + 1, 30_000])
-def test_a_groups_partition_is_kafkas(length: int) -> None:
+def test_a_group_maps_to_the_same_partition_as_in_kafka(length: int) -> None:
     group_id = ("group" * length)[:length]
     for _ in range(2):
         assert partition_for(group_id, 50) == abs(java_hash(group_id)) % 50
 
 
-def test_long_ids_are_not_kept() -> None:
+def test_long_ids_are_not_cached() -> None:
     offsets._partition_kept.cache_clear()
     for number in range(100):
         partition_for(f"{number}" + "n" * MAX_KEPT_LENGTH, 50)

@@ -45,7 +45,7 @@ def test_each_rule_to_create_is_refused(version: int) -> None:
 
 
 @VERSIONS
-def test_each_filter_to_delete_by_is_refused(version: int) -> None:
+def test_each_delete_filter_is_refused(version: int) -> None:
     wanted = DeleteAclsFilter(
         resource_type_filter=ANY,
         resource_name_filter=None,
@@ -60,7 +60,7 @@ def test_each_filter_to_delete_by_is_refused(version: int) -> None:
     assert answered == [refusal, refusal]
 
 
-def test_no_rules_and_no_filters_are_no_error() -> None:
+def test_empty_requests_get_empty_results() -> None:
     assert answer(create_acls, CreateAclsRequest(), FakeNode(), 3).results == []
     assert answer(delete_acls, DeleteAclsRequest(), FakeNode(), 3).filter_results == []
 
@@ -84,7 +84,7 @@ RULE = {
 
 
 def with_unknown(field: str) -> list[Any]:
-    """A request of each kind that has the field, with 0 in it once."""
+    """One request of each type that has this field, with the field set to 0 in one entry."""
     requests: list[Any] = []
     if hasattr(DescribeAclsRequest(**FILTER), field):
         requests.append(DescribeAclsRequest(**{**FILTER, field: 0}))

@@ -44,11 +44,11 @@ def controller(node: FakeNode, **connection: str) -> int:
 
 
 def own(node: FakeNode, peer_host: str) -> tuple[str, int]:
-    """What a client from there is told of the node."""
+    """The address that the node advertises to a client on this host."""
     return own_address(FakeContext(node, 0, FakeConnection(peer_host=peer_host)))  # type: ignore[arg-type]
 
 
-def test_clients_are_told_that_the_node_they_ask_is_the_controller() -> None:
+def test_a_node_names_itself_as_the_controller() -> None:
     node = FakeNode()
     node.join(2, CLIENT=("two", 2000))
     node.controller_id = 2  # it may have died a moment ago
@@ -64,20 +64,20 @@ def test_a_node_that_isnt_live_names_another_as_the_controller() -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.8.0.1", "::1", "::ffff:127.0.0.1"])
-def test_a_client_on_this_machine_may_be_told_a_loopback_address(host: str) -> None:
+def test_a_local_client_can_get_a_loopback_address(host: str) -> None:
     assert own(FakeNode(advertised_listener=Address("localhost", 9999)), host) == ("localhost", 9999)
 
 
-def test_in_a_container_so_may_a_client_on_the_machine_that_runs_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_on_the_container_host_can_get_a_loopback_address(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("walrusmq.broker.runtime.sockets._default_gateway", lambda: "172.17.0.1")
     assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "172.17.0.1") == ("localhost", 9999)
 
 
-def test_a_client_elsewhere_is_told_the_address_by_which_it_came_instead() -> None:
+def test_a_remote_client_gets_the_address_it_connected_to_instead_of_loopback() -> None:
     assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "192.0.2.7") == ("10.0.0.1", 9092)
 
 
-def test_a_client_elsewhere_is_told_where_other_nodes_are_on_the_network() -> None:
+def test_a_remote_client_gets_the_network_addresses_of_other_nodes() -> None:
     node = FakeNode()
     node.join(2, CLIENT=("localhost", 2000), NETWORK=("10.0.0.2", 9092))
     node.join(3, CLIENT=("three", 3000), NETWORK=("10.0.0.3", 9092))

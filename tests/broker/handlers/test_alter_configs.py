@@ -1,4 +1,4 @@
-"""AlterConfigs and IncrementalAlterConfigs against a node: changes take effect, are shown, and last."""
+"""AlterConfigs and IncrementalAlterConfigs: changes take effect, show up in DescribeConfigs and persist."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ async def put(wire: Wire, size_bytes: int) -> int:
     return code
 
 
-def test_a_topics_change_takes_effect_at_once_and_outlasts_a_restart(tmp_path: Path) -> None:
+def test_a_topic_config_change_applies_at_once_and_survives_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -95,7 +95,7 @@ def test_a_topics_change_takes_effect_at_once_and_outlasts_a_restart(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_a_nodes_change_reaches_topics_without_a_value_of_their_own_and_outlasts_a_restart(tmp_path: Path) -> None:
+def test_a_node_config_change_applies_to_topics_without_an_override_and_survives_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -112,7 +112,7 @@ def test_a_nodes_change_reaches_topics_without_a_value_of_their_own_and_outlasts
     asyncio.run(scenario())
 
 
-def test_a_nodes_own_value_wins_over_that_of_all_nodes_and_both_over_what_it_was_started_with(tmp_path: Path) -> None:
+def test_a_node_value_overrides_the_cluster_value_which_overrides_the_startup_value(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, log_retention_ms="1000") as node, await Wire.to(node) as wire:
             everywhere = change(NODE, "", log_retention_ms="2000")
@@ -129,7 +129,7 @@ def test_a_nodes_own_value_wins_over_that_of_all_nodes_and_both_over_what_it_was
     asyncio.run(scenario())
 
 
-def test_the_settings_that_a_node_was_given_arent_changed_with_its_own(tmp_path: Path) -> None:
+def test_a_change_reaches_the_listener_and_keeps_the_startup_value(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             assert await alter(wire, change(NODE, "1", max_connections="7", log_roll_ms="9")) == [0]
@@ -139,7 +139,7 @@ def test_the_settings_that_a_node_was_given_arent_changed_with_its_own(tmp_path:
     asyncio.run(scenario())
 
 
-def test_of_one_resources_changes_all_are_made_or_none_and_resources_dont_hold_each_other_up(tmp_path: Path) -> None:
+def test_each_resource_is_changed_atomically_and_independently(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -180,7 +180,7 @@ def test_validate_only_says_what_would_happen_and_changes_nothing(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_the_old_form_replaces_all_that_was_set(tmp_path: Path) -> None:
+def test_alter_configs_replaces_all_existing_values(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", retention_ms="5000", segment_ms="6000")
@@ -198,9 +198,7 @@ def test_the_old_form_replaces_all_that_was_set(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("kind", "name", "config"), [(TOPIC, "t", "cleanup.policy"), (NODE, "", "log.cleanup.policy")])
-def test_of_words_that_are_appended_at_the_same_time_none_is_lost(
-    tmp_path: Path, kind: int, name: str, config: str
-) -> None:
+def test_concurrent_appends_to_a_list_are_both_kept(tmp_path: Path, kind: int, name: str, config: str) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
             await create_topic(one, "t")
@@ -215,10 +213,10 @@ def test_of_words_that_are_appended_at_the_same_time_none_is_lost(
     asyncio.run(scenario())
 
 
-def test_a_change_whose_client_was_told_of_a_timeout_comes_before_the_next(
+def test_a_timed_out_change_is_applied_before_the_next_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It may still take effect, so what is planned after it must see it."""
+    """The change may still take effect, so the next one must build on it."""
     monkeypatch.setattr(alter_configs, "PROPOSAL_TIMEOUT_MS", 10)
 
     async def scenario() -> None:
@@ -271,10 +269,8 @@ def test_a_change_whose_client_was_told_of_a_timeout_comes_before_the_next(
         ("segment.rotation", "off"),
     ],
 )
-def test_a_value_that_is_set_at_run_time_does_what_it_would_have_done_from_the_start(
-    tmp_path: Path, name: str, value: str
-) -> None:
-    """For each setting that topics without a value of their own go by."""
+def test_a_setting_has_the_same_effect_at_run_time_as_at_startup(tmp_path: Path, name: str, value: str) -> None:
+    """Covers every setting that provides a default for topics."""
     policy = {"log.cleanup.policy": "compact,delete"} if "cleaner" in name else {}
     from_start = Settings.load({"log.segment.delete.delay.ms": "0", **policy, name: value})
 
@@ -290,12 +286,12 @@ def test_a_value_that_is_set_at_run_time_does_what_it_would_have_done_from_the_s
     asyncio.run(scenario())
 
 
-def test_all_that_topics_go_by_can_be_changed_at_run_time() -> None:
+def test_every_topic_default_can_be_changed_at_run_time() -> None:
     of_topics = {config.node_config for config in TOPIC_CONFIGS.values()}
     assert of_topics <= {name for name, setting in SETTINGS.items() if setting.is_changeable}
 
 
-def test_how_long_producers_are_remembered_can_be_changed(tmp_path: Path) -> None:
+def test_the_producer_id_expiration_can_be_changed_at_run_time(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock()
         async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:

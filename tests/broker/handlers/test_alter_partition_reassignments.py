@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments: what can't be done, and says so. Real moves are in ``tests/cluster``."""
+"""AlterPartitionReassignments: requests that move nothing. Real moves are in ``tests/cluster``."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
         (0, [2], ErrorCode.INVALID_REPLICA_ASSIGNMENT),  # it is dead
     ],
 )
-def test_a_partition_that_need_not_or_can_not_move_stays(
+def test_a_redundant_or_impossible_move_gets_the_right_code(
     partition: int, replicas: list[int] | None, code: ErrorCode
 ) -> None:
     node = FakeNode()

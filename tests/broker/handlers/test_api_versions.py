@@ -1,4 +1,4 @@
-"""ApiVersions: versions, features, and who is meant."""
+"""ApiVersions: version ranges, features, and the check of the cluster and node ids."""
 
 from __future__ import annotations
 
@@ -103,11 +103,11 @@ def test_odd_software_names_are_refused(name: str, version: str) -> None:
 
 
 @pytest.mark.parametrize(("name", "version"), [("x.y-z1", "1.0-a"), ("x", "1"), ("x" * 300, "1")])
-def test_ordinary_software_names_are_taken(name: str, version: str) -> None:
+def test_ordinary_software_names_are_accepted(name: str, version: str) -> None:
     assert answer(api_versions, hello(name, version), FakeNode(), 3).error_code == 0
 
 
-def test_the_answer_is_encoded_once_for_a_version_until_the_image_moves_on() -> None:
+def test_the_response_is_cached_per_version_until_the_image_changes() -> None:
     node = FakeNode()
     first = [api_versions(hello(), FakeContext(node, version)) for version in (3, 4)]  # type: ignore[arg-type]
     again = [api_versions(hello(), FakeContext(node, version)) for version in (3, 4)]  # type: ignore[arg-type]
@@ -119,7 +119,7 @@ def test_the_answer_is_encoded_once_for_a_version_until_the_image_moves_on() -> 
     assert answer(api_versions, hello(), node, 3).finalized_features_epoch == epoch + 1
 
 
-def test_software_is_not_asked_for_in_old_versions() -> None:
+def test_old_versions_need_no_software_name() -> None:
     assert answer(api_versions, ApiVersionsRequest(), FakeNode(), 2).error_code == 0
 
 
@@ -139,7 +139,7 @@ MINE = FakeNode().me.cluster_id
         ("another", -1, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_who_means_another_cluster_or_node_is_told_to_look_again(
+def test_a_request_for_another_cluster_or_node_gets_rebootstrap_required(
     cluster: str | None, node: int, expected: ErrorCode
 ) -> None:
     told = answer(api_versions, hello(cluster=cluster, node=node), FakeNode(), 5)
@@ -147,5 +147,5 @@ def test_who_means_another_cluster_or_node_is_told_to_look_again(
     assert bool(told.api_keys) == (expected is ErrorCode.NONE)
 
 
-def test_nobody_is_expected_before_version_5() -> None:
+def test_version_4_needs_no_cluster_or_node_id() -> None:
     assert answer(api_versions, hello(), FakeNode(), 4).error_code == 0

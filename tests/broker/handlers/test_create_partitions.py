@@ -1,4 +1,4 @@
-"""CreatePartitions: topics that grow, and what can't."""
+"""CreatePartitions: adding partitions, and the requests that are rejected."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def assigned_nodes(node: FakeNode, name: str) -> list[tuple[int, ...]]:
 
 
 @pytest.mark.parametrize("version", range(4))
-def test_a_topic_grows_to_the_wanted_count(version: int) -> None:
+def test_a_topic_grows_to_the_requested_count(version: int) -> None:
     node = with_topics("a")
     request = CreatePartitionsRequest(topics=[wish("a", 5)], timeout_ms=5000)
     (result,) = answer(create_partitions, request, node, version).results
@@ -54,56 +54,56 @@ def test_a_topic_grows_to_the_wanted_count(version: int) -> None:
     assert len(node.image.topics_by_name["a"].partitions) == 5
 
 
-def test_new_partitions_go_on_round_the_ring_with_as_many_replicas() -> None:
+def test_new_partitions_continue_the_round_robin_with_the_same_replica_count() -> None:
     node = with_topics("a", assigned=[2, 3], partitions=1)
     assert grow(node, wish("a", 4)) == [("a", 0)]
     assert assigned_nodes(node, "a") == [(2, 3), (3, 1), (1, 2), (2, 3)]
 
 
-def test_new_partitions_live_where_they_are_assigned_to() -> None:
+def test_new_partitions_follow_an_explicit_assignment() -> None:
     node = with_topics("a")
     assert grow(node, wish("a", 4, [3], [2])) == [("a", 0)]
     assert assigned_nodes(node, "a") == [(1,), (1,), (3,), (2,)]
 
 
 @pytest.mark.parametrize("count", [2, 1, 0, -1])
-def test_a_count_that_is_no_increase_is_refused(count: int) -> None:
+def test_the_count_must_increase(count: int) -> None:
     assert grow(with_topics("a"), wish("a", count)) == [("a", ErrorCode.INVALID_PARTITIONS)]
 
 
-def test_the_topic_that_groups_are_found_in_by_its_partitions_keeps_their_number() -> None:
-    """More would hide what groups have committed, as they do in Kafka."""
+def test_the_offsets_topic_cannot_grow() -> None:
+    """More partitions would hide the committed offsets, as happens in Kafka."""
     node = with_topics(OFFSETS_TOPIC)
     assert grow(node, wish(OFFSETS_TOPIC, 3)) == [(OFFSETS_TOPIC, ErrorCode.INVALID_PARTITIONS)]
     assert len(node.image.topics_by_name[OFFSETS_TOPIC].partitions) == 2
 
 
 @pytest.mark.parametrize("name", ["none", "a b", "", "__cluster_metadata"])
-def test_a_name_that_no_topic_has_is_unknown(name: str) -> None:
+def test_an_unknown_topic_is_rejected(name: str) -> None:
     assert grow(with_topics(), wish(name, 3)) == [(name, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)]
 
 
 @pytest.mark.parametrize(
     "assigned", [[[1], [1]], [[9]], [[1, 1]], [[]], [[1, 2]]], ids=["many", "unknown", "twice", "none", "replicas"]
 )
-def test_an_assignment_that_does_not_fit_is_refused(assigned: list[list[int]]) -> None:
+def test_an_invalid_assignment_is_rejected(assigned: list[list[int]]) -> None:
     node = with_topics("a")
     assert grow(node, wish("a", 3, *assigned)) == [("a", ErrorCode.INVALID_REPLICA_ASSIGNMENT)]
     assert not node.proposed
 
 
-def test_an_empty_assignment_is_one_too_few() -> None:
+def test_an_empty_assignment_is_rejected() -> None:
     topic = CreatePartitionsTopic(name="a", count=3, assignments=[])
     assert grow(with_topics("a"), topic) == [("a", ErrorCode.INVALID_REPLICA_ASSIGNMENT)]
 
 
-def test_a_topic_that_is_given_twice_is_refused_once_and_the_others_grow() -> None:
+def test_a_duplicate_topic_is_rejected_once_and_the_others_grow() -> None:
     node = with_topics("a", "b")
     assert grow(node, wish("a", 3), wish("a", 4), wish("b", 3)) == [("a", ErrorCode.INVALID_REQUEST), ("b", 0)]
     assert (len(assigned_nodes(node, "a")), len(assigned_nodes(node, "b"))) == (2, 3)
 
 
-def test_one_that_cannot_grow_does_not_keep_the_others_back() -> None:
+def test_one_failing_topic_does_not_affect_the_others() -> None:
     node = with_topics("a", "b", "c")
     node.refusals = [InvalidPartitions("somebody was faster")]
     assert grow(node, wish("a", 3), wish("none", 3), wish("b", 3)) == [
@@ -123,7 +123,7 @@ def test_validating_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_without_time_nothing_is_created(timeout_ms: int) -> None:
+def test_nothing_is_created_without_a_positive_timeout(timeout_ms: int) -> None:
     node = with_topics("a", "b")
     assert grow(node, wish("a", 3), wish("none", 3), wish("b", 3), wish("b", 3), timeout_ms=timeout_ms) == [
         ("b", ErrorCode.INVALID_REQUEST),
@@ -133,7 +133,7 @@ def test_without_time_nothing_is_created(timeout_ms: int) -> None:
     assert not node.proposed
 
 
-def test_too_many_partitions_at_once_refuse_the_whole_request() -> None:
+def test_too_many_partitions_fail_the_whole_request() -> None:
     node = with_topics("a", "b")
     assert grow(node, wish("a", 3), wish("b", MAX_PARTITIONS_PER_REQUEST + 2)) == [
         ("a", ErrorCode.POLICY_VIOLATION),

@@ -42,7 +42,7 @@ def codes(results: dict[str, Any]) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_a_topic_is_there_once_it_is_answered(version: int) -> None:
+def test_a_topic_exists_as_soon_as_the_response_arrives(version: int) -> None:
     node = FakeNode()
     result = create(node, topic("t", 3), version=version)["t"]
     assert (result.error_code, result.error_message) == (0, None)
@@ -54,7 +54,7 @@ def test_a_topic_is_there_once_it_is_answered(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_validating_creates_nothing_and_answers_the_same(version: int) -> None:
+def test_validate_only_gives_the_same_response_but_creates_nothing(version: int) -> None:
     node = FakeNode()
     result = create(node, topic("t", 3), version=version, validate_only=True)["t"]
     assert result.error_code == 0
@@ -65,7 +65,7 @@ def test_validating_creates_nothing_and_answers_the_same(version: int) -> None:
     assert (result.topic_id != ZERO_UUID) == (version >= 7)
 
 
-def test_configs_are_shown_with_where_they_come_from() -> None:
+def test_configs_are_returned_with_their_source() -> None:
     node = FakeNode()
     result = create(node, topic("t", retention_ms="5"))["t"]
     sources = {config.name: (config.value, config.config_source) for config in result.configs}
@@ -76,19 +76,19 @@ def test_configs_are_shown_with_where_they_come_from() -> None:
 
 
 def test_a_value_is_shown_as_it_was_written() -> None:
-    """DescribeConfigs shows it as it is read. Kafka has it both ways, and tools compare what they sent."""
+    """DescribeConfigs shows the parsed value instead. Kafka does the same, and tools compare with what they sent."""
     result = create(FakeNode(), topic("t", min_cleanable_dirty_ratio="0", cleanup_policy=" compact , delete "))["t"]
     shown = {config.name: config.value for config in result.configs}
     assert shown["min.cleanable.dirty.ratio"] == "0"
     assert shown["cleanup.policy"] == " compact , delete "
 
 
-def test_minus_one_is_answered_with_the_counts_that_it_stands_for() -> None:
+def test_minus_one_resolves_to_the_default_counts() -> None:
     result = create(FakeNode(num_partitions=4), topic("t", -1, -1))["t"]
     assert (result.num_partitions, result.replication_factor) == (4, 1)
 
 
-def test_assigned_nodes_are_taken() -> None:
+def test_an_explicit_assignment_is_used() -> None:
     node = FakeNode()
     node.join(2)
     by_hand = topic("t", -1, -1)
@@ -107,14 +107,14 @@ def test_a_refused_topic_has_its_error_and_no_counts(version: int) -> None:
     assert result.configs == []
 
 
-def test_one_bad_topic_does_not_keep_the_others_back() -> None:
+def test_one_bad_topic_does_not_affect_the_others() -> None:
     node = FakeNode()
     results = create(node, topic("z"), topic("bad", 0), topic("a b"), topic("a", no_such="1"), topic("m"))
     assert codes(results) == {"z": 0, "bad": 37, "a b": 17, "a": 40, "m": 0}
     assert sorted(node.image.topics_by_name) == ["m", "z"]
 
 
-def test_a_name_that_is_given_twice_is_refused_once() -> None:
+def test_a_duplicate_name_is_rejected_once() -> None:
     node = FakeNode()
     assert codes(create(node, topic("d"), topic("e"), topic("d", 0), topic("a b"), topic("a b"))) == {
         "d": ErrorCode.INVALID_REQUEST,
@@ -124,13 +124,13 @@ def test_a_name_that_is_given_twice_is_refused_once() -> None:
     assert list(node.image.topics_by_name) == ["e"]
 
 
-def test_names_of_one_request_may_collide_as_in_kafka() -> None:
+def test_colliding_names_in_one_request_are_accepted_as_in_kafka() -> None:
     node = FakeNode()
     assert codes(create(node, topic("k.l"), topic("k_l"))) == {"k.l": 0, "k_l": 0}
     assert codes(create(node, topic("k.l"), topic("k_l"))) == {"k.l": 36, "k_l": 36}
 
 
-def test_too_many_partitions_refuse_the_whole_request_but_doubled_names_do_not_count() -> None:
+def test_too_many_partitions_fail_the_whole_request_but_duplicates_do_not_count() -> None:
     many = 6000
     assert codes(create(FakeNode(), topic("a", many), topic("b", many), validate_only=True)) == {"a": 44, "b": 44}
     doubled = create(FakeNode(), topic("a", many), topic("a", many), topic("b"), validate_only=True)
@@ -139,7 +139,7 @@ def test_too_many_partitions_refuse_the_whole_request_but_doubled_names_do_not_c
     assert codes(reserved) == {"__cluster_metadata": 42, "b": 0}
 
 
-def test_topics_partitions_and_settings_of_one_request_count_together() -> None:
+def test_topics_partitions_and_configs_share_one_limit_per_request() -> None:
     assert codes(create(FakeNode(), topic("a", 9_999), validate_only=True)) == {"a": 0}
     assert codes(create(FakeNode(), topic("a", 10_000), topic("a b"), validate_only=True)) == {"a": 44, "a b": 44}
     own = topic("a", 9_998)
@@ -150,7 +150,7 @@ def test_topics_partitions_and_settings_of_one_request_count_together() -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_what_contradicts_itself_is_refused_without_time_too(timeout_ms: int) -> None:
+def test_invalid_entries_are_rejected_even_without_a_positive_timeout(timeout_ms: int) -> None:
     doubled = create(FakeNode(), topic("a"), topic("a"), topic("__cluster_metadata"), timeout_ms=timeout_ms)
     assert codes(doubled) == {"a": 42, "__cluster_metadata": 42}
     mixed = create(FakeNode(), topic("b"), topic("__cluster_metadata"), timeout_ms=timeout_ms)
@@ -158,13 +158,13 @@ def test_what_contradicts_itself_is_refused_without_time_too(timeout_ms: int) ->
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_without_time_nothing_is_created(timeout_ms: int) -> None:
+def test_nothing_is_created_without_a_positive_timeout(timeout_ms: int) -> None:
     node = FakeNode()
     assert codes(create(node, topic("t"), timeout_ms=timeout_ms)) == {"t": ErrorCode.REQUEST_TIMED_OUT}
     assert not node.proposed
 
 
-def test_a_topic_that_is_not_confirmed_in_time_gets_an_uncertain_error() -> None:
+def test_a_creation_that_is_not_confirmed_in_time_gets_request_timed_out() -> None:
     async def scenario() -> tuple[int, bool]:
         node = FakeNode()
         node.hold, created = asyncio.Event(), asyncio.Event()
@@ -178,7 +178,7 @@ def test_a_topic_that_is_not_confirmed_in_time_gets_an_uncertain_error() -> None
     assert asyncio.run(scenario()) == (ErrorCode.REQUEST_TIMED_OUT, False)
 
 
-def test_what_the_metadata_log_refuses_is_answered() -> None:
+def test_errors_from_the_metadata_log_reach_the_client() -> None:
     node = FakeNode()
     node.refusals = [TopicAlreadyExists("somebody was faster"), KafkaStorageError("disk full")]
     results = create(node, topic("a"), topic("b"), topic("c"))
@@ -186,5 +186,5 @@ def test_what_the_metadata_log_refuses_is_answered() -> None:
     assert results["a"].error_message == "somebody was faster"
 
 
-def test_no_topics_are_no_error() -> None:
+def test_an_empty_request_gets_an_empty_response() -> None:
     assert create(FakeNode()) == {}

@@ -1,4 +1,4 @@
-"""DeleteGroups as it goes over the wire."""
+"""DeleteGroups over the wire."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def state(wire: Wire, group: str) -> str:
     return found
 
 
-def test_each_group_is_answered_by_itself(tmp_path: Path) -> None:
+def test_each_group_gets_its_own_result(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -45,7 +45,7 @@ def test_each_group_is_answered_by_itself(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_what_was_deleted_stays_away_after_a_restart(tmp_path: Path) -> None:
+def test_a_deleted_group_stays_deleted_after_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -65,7 +65,7 @@ def test_what_was_deleted_stays_away_after_a_restart(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_members_that_are_about_to_join_do_not_keep_a_group(tmp_path: Path) -> None:
+def test_pending_members_do_not_prevent_deletion(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)

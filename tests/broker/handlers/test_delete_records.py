@@ -1,4 +1,4 @@
-"""DeleteRecords: partitions that begin later, and what can't."""
+"""DeleteRecords: moving the log start offset, and the requests that are rejected."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def send(wire: Wire, topic: str = "t", records: int = RECORDS) -> None:
 
 
 async def found(wire: Wire, offset: int) -> tuple[int, int, bool]:
-    """The error, the log's start, and whether there are records, for a reader at an offset."""
+    """Fetch at an offset. Return the error code, the log start offset and whether there were records."""
     read = (await wire.ask(fetch("t", offset), 11)).responses[0].partitions[0]
     return read.error_code, read.log_start_offset, bool(read.records)
 
@@ -76,7 +76,7 @@ def with_records(folder: Path, scenario: Callable[[Node, Wire], Awaitable[None]]
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_a_partition_begins_at_the_offset_and_readers_below_are_told(tmp_path: Path, version: int) -> None:
+def test_the_log_start_moves_and_earlier_offsets_are_out_of_range(tmp_path: Path, version: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         assert await delete(wire, wish("t", (0, 4)), version=version) == [("t", 0, 4, 0)]
         assert await found(wire, 3) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1, False)
@@ -85,7 +85,7 @@ def test_a_partition_begins_at_the_offset_and_readers_below_are_told(tmp_path: P
     with_records(tmp_path, scenario)
 
 
-def test_minus_one_deletes_all_that_consumers_can_see(tmp_path: Path) -> None:
+def test_minus_one_deletes_up_to_the_high_watermark(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         assert await delete(wire, wish("t", (0, -1), (1, -1))) == [("t", 0, RECORDS, 0), ("t", 1, 0, 0)]
         await send(wire, records=1)
@@ -95,7 +95,7 @@ def test_minus_one_deletes_all_that_consumers_can_see(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_sealed", [False, True])
-def test_where_all_is_deleted_no_time_finds_anything_and_none_is_the_largest(tmp_path: Path, is_sealed: bool) -> None:
+def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_path: Path, is_sealed: bool) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await delete(wire, wish("t", (0, -1)))
         if is_sealed:
@@ -119,7 +119,7 @@ def test_an_offset_below_the_start_changes_nothing(tmp_path: Path) -> None:
     with_records(tmp_path, scenario)
 
 
-def test_each_partition_is_answered_by_itself(tmp_path: Path) -> None:
+def test_each_partition_gets_its_own_result(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         wishes = wish("t", (0, 5), (9, 1), (1, 99), (-1, 0)), wish("none", (0, 1)), wish("a b", (0, 1))
         assert await delete(wire, *wishes) == [
@@ -136,7 +136,7 @@ def test_each_partition_is_answered_by_itself(tmp_path: Path) -> None:
     with_records(tmp_path, scenario)
 
 
-def test_of_a_partition_that_is_given_twice_the_last_offset_counts(tmp_path: Path) -> None:
+def test_the_last_offset_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         assert await delete(wire, wish("t", (0, 7), (0, 2)), wish("t", (0, 3))) == [("t", 0, 3, 0)]
 
@@ -144,14 +144,14 @@ def test_of_a_partition_that_is_given_twice_the_last_offset_counts(tmp_path: Pat
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_without_followers_to_wait_for_no_timeout_is_too_short(tmp_path: Path, timeout_ms: int) -> None:
+def test_any_timeout_is_enough_without_followers(tmp_path: Path, timeout_ms: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         assert await delete(wire, wish("t", (0, 4)), timeout_ms=timeout_ms) == [("t", 0, 4, 0)]
 
     with_records(tmp_path, scenario)
 
 
-def test_segments_that_lie_wholly_below_are_gone(tmp_path: Path) -> None:
+def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         partition = node.led.by_name["t"][0]
         await node.rollovers.begin(partition, "manual")
@@ -164,7 +164,7 @@ def test_segments_that_lie_wholly_below_are_gone(tmp_path: Path) -> None:
     with_records(tmp_path, scenario)
 
 
-def test_the_start_is_still_there_after_a_restart(tmp_path: Path) -> None:
+def test_the_log_start_survives_a_restart(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await delete(wire, wish("t", (0, 4)))
 
@@ -177,17 +177,17 @@ def test_the_start_is_still_there_after_a_restart(tmp_path: Path) -> None:
     asyncio.run(restarted())
 
 
-def test_what_is_deleted_is_on_disk_before_the_start_moves(tmp_path: Path) -> None:
+def test_records_are_synced_before_the_log_start_moves_past_them(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         partition = node.led.by_name["t"][0]
-        assert partition.log.synced_offset < RECORDS, "or this shows nothing"
+        assert partition.log.synced_offset < RECORDS, "the test needs unsynced records"
         assert await delete(wire, wish("t", (0, -1))) == [("t", 0, RECORDS, 0)]
         assert partition.log.synced_offset == RECORDS
 
     with_records(tmp_path, scenario, fsync="interval", fsync_interval_ms=3_600_000)
 
 
-def test_a_failed_sync_moves_no_start_so_that_new_offsets_never_count_as_deleted(tmp_path: Path) -> None:
+def test_a_failed_sync_does_not_move_the_log_start(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
 
     async def scenario(node: Node, wire: Wire) -> None:
@@ -215,19 +215,19 @@ def code(node: FakeNode, name: str, offset: int) -> int:
     return error_code
 
 
-def test_records_of_a_topic_that_is_only_compacted_stay_whatever_the_offset() -> None:
+def test_records_cannot_be_deleted_from_a_compact_only_topic() -> None:
     node = fake_with("t", "compact")
     assert [code(node, "t", offset) for offset in (0, 2, 99)] == [ErrorCode.POLICY_VIOLATION] * 3
     for policy in ("compact,delete", ""):
         assert code(fake_with("t", policy), "t", 0) == 0
 
 
-def test_a_topic_of_which_no_partition_is_named_isnt_answered() -> None:
+def test_a_topic_without_partitions_is_left_out_of_the_response() -> None:
     request = DeleteRecordsRequest(topics=[wish("t"), wish("none")], timeout_ms=5000)
     assert answer(delete_records, request, fake_with("t", "delete"), 2).topics == []
 
 
-def test_the_nodes_cleanup_policy_holds_for_topics_without_one(tmp_path: Path) -> None:
+def test_the_nodes_cleanup_policy_applies_to_topics_without_one(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, log_cleanup_policy="compact") as node, await Wire.to(node) as wire:
             await create_topic(wire, "inherits")
@@ -238,7 +238,7 @@ def test_the_nodes_cleanup_policy_holds_for_topics_without_one(tmp_path: Path) -
     asyncio.run(scenario())
 
 
-def test_records_of_internal_topics_stay() -> None:
+def test_records_cannot_be_deleted_from_internal_topics() -> None:
     node = fake_with("__consumer_offsets", "compact")
     assert code(node, "__consumer_offsets", 1) == ErrorCode.INVALID_TOPIC_EXCEPTION
     assert not node.proposed

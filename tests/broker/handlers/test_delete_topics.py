@@ -52,7 +52,7 @@ def test_topics_are_deleted_by_name_up_to_version_5(version: int) -> None:
         assert response.responses[1].error_message
 
 
-def test_topics_are_deleted_by_name_and_by_id_and_told_with_both() -> None:
+def test_deleting_by_name_or_id_returns_both() -> None:
     node = with_topics("a", "b", "c")
     assert delete(node, by_name("a"), by_id(topic_id("c"))) == [
         ("a", topic_id("a"), 0),
@@ -61,7 +61,7 @@ def test_topics_are_deleted_by_name_and_by_id_and_told_with_both() -> None:
     assert list(node.image.topics_by_name) == ["b"]
 
 
-def test_unknown_topics_have_the_error_of_how_they_were_asked_for() -> None:
+def test_unknown_names_and_unknown_ids_get_different_errors() -> None:
     assert delete(FakeNode(), by_name("none"), by_name("a b"), by_name(""), by_id(NOBODY)) == [
         ("none", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("a b", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
@@ -70,7 +70,7 @@ def test_unknown_topics_have_the_error_of_how_they_were_asked_for() -> None:
     ]
 
 
-def test_both_or_neither_of_name_and_id_are_refused_each_time() -> None:
+def test_each_entry_needs_either_a_name_or_an_id() -> None:
     node = with_topics("a")
     both = DeleteTopicState(name="a", topic_id=topic_id("a"))
     assert delete(node, both, DeleteTopicState(), DeleteTopicState()) == [
@@ -81,7 +81,7 @@ def test_both_or_neither_of_name_and_id_are_refused_each_time() -> None:
     assert not node.proposed
 
 
-def test_a_topic_that_is_given_twice_is_refused_once() -> None:
+def test_a_duplicate_topic_is_rejected_once() -> None:
     node = with_topics("a", "b", "c")
     assert delete(node, by_name("a"), by_id(topic_id("b")), by_name("a"), by_id(topic_id("b"))) == [
         ("a", ZERO_UUID, ErrorCode.INVALID_REQUEST),
@@ -91,7 +91,7 @@ def test_a_topic_that_is_given_twice_is_refused_once() -> None:
     assert not node.proposed
 
 
-def test_one_that_cannot_be_deleted_does_not_keep_the_others_back() -> None:
+def test_one_failing_topic_does_not_affect_the_others() -> None:
     node = with_topics("a", "b")
     node.refusals = [UnknownTopicId("somebody was faster")]
     assert delete(node, by_name("a"), by_name("none"), by_name("b")) == [
@@ -102,13 +102,13 @@ def test_one_that_cannot_be_deleted_does_not_keep_the_others_back() -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_without_time_nothing_is_deleted(timeout_ms: int) -> None:
+def test_nothing_is_deleted_without_a_positive_timeout(timeout_ms: int) -> None:
     node = with_topics("a")
     assert delete(node, by_name("a"), timeout_ms=timeout_ms) == [("a", ZERO_UUID, ErrorCode.REQUEST_TIMED_OUT)]
     assert not node.proposed
 
 
-def test_what_contradicts_itself_is_refused_without_time_too() -> None:
+def test_invalid_entries_are_rejected_even_without_a_positive_timeout() -> None:
     node = with_topics("a")
     assert delete(node, by_name("a"), by_name("a"), DeleteTopicState(), timeout_ms=0) == [
         (None, ZERO_UUID, ErrorCode.INVALID_REQUEST),
@@ -121,5 +121,5 @@ def test_what_contradicts_itself_is_refused_without_time_too() -> None:
     ]
 
 
-def test_no_topics_are_no_error() -> None:
+def test_an_empty_request_gets_an_empty_response() -> None:
     assert delete(FakeNode()) == []

@@ -1,4 +1,4 @@
-"""DescribeClientQuotas: no quotas, and filters that make no sense."""
+"""DescribeClientQuotas: there are no quotas, but filters are validated."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def describe(*filters: Filter, version: int = 1, strict: bool = False) -> Any:
         [("user", EXACT, "")],
     ],
 )
-def test_filters_that_make_sense_find_nothing(filters: list[Filter], version: int) -> None:
+def test_valid_filters_match_nothing(filters: list[Filter], version: int) -> None:
     response = describe(*filters, version=version, strict=True)
     assert (response.error_code, response.error_message, response.entries) == (0, "", [])
 
@@ -50,7 +50,7 @@ def test_filters_that_make_sense_find_nothing(filters: list[Filter], version: in
         ([("ip", EXACT, "1.2.3.4"), ("user", EXACT, "a")], ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_filters_that_make_no_sense_are_refused_as_kafka_refuses_them(filters: list[Filter], code: ErrorCode) -> None:
+def test_invalid_filters_get_the_same_errors_as_in_kafka(filters: list[Filter], code: ErrorCode) -> None:
     response = describe(*filters)
     assert (response.error_code, response.entries) == (code, None)
     assert response.error_message

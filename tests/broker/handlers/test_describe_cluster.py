@@ -31,12 +31,12 @@ def test_the_nodes_are_described_as_brokers(version: int) -> None:
     ]
 
 
-def test_operations_are_told_when_asked_for() -> None:
+def test_authorized_operations_are_included_on_request() -> None:
     request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=True)
     assert answer(describe_cluster, request, FakeNode(), 2).cluster_authorized_operations == 8096
 
 
-def test_nodes_that_arent_live_are_told_of_as_fenced_to_who_asks_for_them() -> None:
+def test_dead_nodes_are_listed_as_fenced_on_request() -> None:
     node = FakeNode()
     incarnation = node.join(2, "rack", CLIENT=("two", 2000))
     node.apply(EndSession(node_id=2, incarnation=incarnation))
@@ -50,7 +50,7 @@ def test_nodes_that_arent_live_are_told_of_as_fenced_to_who_asks_for_them() -> N
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_details_are_told_to_who_asks_for_them_alone(tmp_path: Path, version: int) -> None:
+def test_details_are_only_included_on_request(tmp_path: Path, version: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", 2)

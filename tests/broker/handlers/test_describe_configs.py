@@ -1,4 +1,4 @@
-"""DescribeConfigs: topics and this node, as Kafka's tools expect them, and nothing that isn't true."""
+"""DescribeConfigs: accurate topic and node configs, in the form that Kafka's tools expect."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ BOOLEAN, STRING, INT, LONG, LIST, PASSWORD = 1, 2, 3, 5, 7, 9
 
 ALL_OF_TOPICS = {*TOPIC_CONFIGS, *TOPIC_CONFIGS_WITHOUT_EFFECT}
 Configs = dict[str, DescribeConfigsResourceResult]
-#: Those of our settings that Kafka 4.4's DescribeConfigs doesn't call read-only.
+#: Our settings that are not read-only in Kafka 4.4's DescribeConfigs.
 CHANGEABLE_IN_KAFKA = frozenset(
     (
         "compression.type",
@@ -57,7 +57,7 @@ CHANGEABLE_IN_KAFKA = frozenset(
 
 
 class Asker:
-    """A node's worth of settings and topics, to be asked as a client would."""
+    """Sends DescribeConfigs to a fake node that has only settings and topics."""
 
     def __init__(self, **given: str) -> None:
         settings = Settings.load({name.replace("_", "."): text for name, text in given.items()})
@@ -116,12 +116,12 @@ def test_all_configs_of_a_topic_are_described() -> None:
         ("segment.ms", "604800000", LONG),
     ],
 )
-def test_a_topics_defaults_and_types_are_kafkas(name: str, value: str, config_type: int) -> None:
+def test_topic_defaults_and_types_match_kafka(name: str, value: str, config_type: int) -> None:
     config = Asker().ask(TOPIC, "plain")[1][name]
     assert (config.value, config.config_type) == (value, config_type)
 
 
-def test_a_topics_own_value_comes_first_and_is_shown_as_it_is_read() -> None:
+def test_a_topic_override_comes_first_and_is_normalized() -> None:
     config = Asker(message_max_bytes="2000").ask(TOPIC, "own", include_synonyms=True)[1]["max.message.bytes"]
     assert (config.value, config.config_source) == ("3000", TOPIC_SOURCE)
     assert [(synonym.name, synonym.value, synonym.source) for synonym in config.synonyms] == [
@@ -131,12 +131,12 @@ def test_a_topics_own_value_comes_first_and_is_shown_as_it_is_read() -> None:
     ]
 
 
-def test_what_the_node_was_started_with_shows_in_topics_that_say_nothing() -> None:
+def test_a_topic_without_an_override_shows_the_nodes_startup_value() -> None:
     config = Asker(log_retention_ms="60000").ask(TOPIC, "plain")[1]["retention.ms"]
     assert (config.value, config.config_source) == ("60000", START_SOURCE)
 
 
-def test_documentation_comes_when_asked_for() -> None:
+def test_documentation_is_included_on_request() -> None:
     for kind, name in ((TOPIC, "plain"), (NODE, "7")):
         configs = Asker().ask(kind, name, include_documentation=True)[1]
         assert all(config.documentation for config in configs.values())
@@ -151,7 +151,7 @@ def test_documentation_comes_when_asked_for() -> None:
         ([], ALL_OF_TOPICS),
     ],
 )
-def test_keys_choose_configs_and_no_keys_mean_all(keys: list[str], expected: set[str]) -> None:
+def test_keys_filter_the_configs_and_an_empty_list_selects_all(keys: list[str], expected: set[str]) -> None:
     result, configs = Asker().ask(TOPIC, "plain", keys)
     assert result.error_code == ErrorCode.NONE
     assert set(configs) == expected
@@ -174,14 +174,14 @@ def test_keys_choose_configs_and_no_keys_mean_all(keys: list[str], expected: set
         (77, "x", ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_what_cant_be_described_gets_kafkas_code_and_a_reason(kind: int, name: str, code: ErrorCode) -> None:
+def test_an_invalid_resource_gets_kafkas_error_code_and_a_message(kind: int, name: str, code: ErrorCode) -> None:
     result, configs = Asker().ask(kind, name)
     assert result.error_code == code
     assert result.error_message
     assert not configs
 
 
-def test_one_resource_that_cant_be_described_doesnt_keep_the_others_back() -> None:
+def test_one_invalid_resource_does_not_affect_the_others() -> None:
     resources = [DescribeConfigsResource(resource_type=TOPIC, resource_name=name) for name in ("none", "plain")]
     results = Asker().ask_all(*resources)
     assert [result.error_code for result in results] == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NONE]
@@ -193,7 +193,7 @@ def test_the_node_is_named_by_its_id(name: str) -> None:
     assert Asker().ask(NODE, name)[1]["node.id"].value == "7"
 
 
-def test_nothing_is_set_for_the_whole_cluster() -> None:
+def test_there_are_no_cluster_wide_configs_by_default() -> None:
     result, configs = Asker().ask(NODE, "")
     assert (result.error_code, configs) == (ErrorCode.NONE, {})
 
@@ -222,18 +222,18 @@ def test_nothing_is_set_for_the_whole_cluster() -> None:
         ("unclean.leader.election.enable", "false", BOOLEAN),
     ],
 )
-def test_what_clients_read_from_a_broker_is_there_under_kafkas_name(name: str, value: str, config_type: int) -> None:
+def test_common_broker_configs_have_kafkas_names_and_defaults(name: str, value: str, config_type: int) -> None:
     config = Asker().ask(NODE, "7")[1][name]
     assert (config.value, config.config_type, config.config_source) == (value, config_type, DEFAULT_SOURCE)
 
 
-def test_every_setting_is_described_and_those_that_cant_be_changed_while_the_node_runs_are_read_only() -> None:
+def test_every_setting_is_described_and_static_ones_are_read_only() -> None:
     configs = Asker().ask(NODE, "7")[1]
     changeable = {name for name, setting in SETTINGS.items() if setting.is_changeable}
     assert {name for name in SETTINGS if not configs[name].read_only} == changeable
 
 
-def test_what_can_be_changed_while_the_node_runs_is_what_kafka_lets_one_change() -> None:
+def test_the_same_settings_are_dynamic_as_in_kafka() -> None:
     kafkas = {name for name, setting in SETTINGS.items() if setting.is_kafkas}
     configs = Asker().ask(NODE, "7")[1]
     assert {name for name in kafkas if not configs[name].read_only} == kafkas & CHANGEABLE_IN_KAFKA
@@ -248,7 +248,7 @@ def test_a_setting_shows_its_value_and_the_default_behind_it() -> None:
     ]
 
 
-def test_settings_that_were_left_open_show_what_the_node_took() -> None:
+def test_unset_settings_show_the_value_that_the_node_chose() -> None:
     configs = Asker().ask(NODE, "7")[1]
     assert configs["node.id"].value == "7"
     assert configs["cluster.id"].value == "MkU3OEVBNTcwNTJENDM2Qg"
@@ -257,7 +257,7 @@ def test_settings_that_were_left_open_show_what_the_node_took() -> None:
 
 
 @pytest.mark.parametrize(("age_ms", "hours"), [("3600000", "1"), ("-1", "-1"), ("5000", None)])
-def test_retention_in_hours_is_shown_where_it_is_true(age_ms: str, hours: str | None) -> None:
+def test_retention_hours_are_only_shown_if_exact(age_ms: str, hours: str | None) -> None:
     configs = Asker(log_retention_ms=age_ms).ask(NODE, "7")[1]
     shown = configs.get("log.retention.hours")
     assert (shown.value if shown else None) == hours
@@ -265,7 +265,7 @@ def test_retention_in_hours_is_shown_where_it_is_true(age_ms: str, hours: str | 
 
 
 @pytest.mark.parametrize(("age_ms", "hours"), [("7200000", "2"), ("7200001", None)])
-def test_the_roll_time_in_hours_is_shown_where_it_is_true(age_ms: str, hours: str | None) -> None:
+def test_roll_hours_are_only_shown_if_exact(age_ms: str, hours: str | None) -> None:
     shown = Asker(log_roll_ms=age_ms).ask(NODE, "7")[1].get("log.roll.hours")
     assert (shown.value if shown else None) == hours
 

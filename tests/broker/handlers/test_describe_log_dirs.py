@@ -1,4 +1,4 @@
-"""DescribeLogDirs: true sizes, and the disk's."""
+"""DescribeLogDirs: the real sizes of the partitions and the disk."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ async def fill(node: Node, wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("version", range(1, 6))
-def test_all_partitions_are_told_with_the_bytes_of_all_their_segments(tmp_path: Path, version: int) -> None:
+def test_a_partitions_size_includes_all_its_segments(tmp_path: Path, version: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await fill(node, wire)
@@ -63,7 +63,7 @@ def test_all_partitions_are_told_with_the_bytes_of_all_their_segments(tmp_path: 
     assert sum(logs) == 3 * len(BATCH)
 
 
-def test_the_disk_is_told_as_the_system_sees_it_from_version_4_on(tmp_path: Path) -> None:
+def test_the_disk_size_is_reported_from_version_4(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             result = await described(wire)
@@ -76,7 +76,7 @@ def test_the_disk_is_told_as_the_system_sees_it_from_version_4_on(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_only_known_partitions_that_are_asked_for_are_told_each_once(tmp_path: Path) -> None:
+def test_only_requested_partitions_that_exist_are_reported_once_each(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await fill(node, wire)
@@ -88,7 +88,7 @@ def test_only_known_partitions_that_are_asked_for_are_told_each_once(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_each_node_tells_what_it_holds_and_all_together_have_the_whole_log(tmp_path: Path) -> None:
+def test_each_node_reports_only_the_segments_it_holds(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t")
@@ -113,13 +113,13 @@ def test_each_node_tells_what_it_holds_and_all_together_have_the_whole_log(tmp_p
 
 
 class BlindFiles(OsFiles):
-    """A disk that can't be asked for its size."""
+    """A disk whose size can't be read."""
 
     def total_bytes(self, path: str, /) -> int:
         raise OSError(5, "no such luck")
 
 
-def test_a_disk_that_cannot_be_asked_is_told_as_failing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_unreadable_disk_size_is_a_storage_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, files=BlindFiles()) as node, await Wire.to(node) as wire:
             await create_topic(wire, "a")

@@ -1,4 +1,4 @@
-"""DescribeProducers: who has written to a partition with sequence numbers."""
+"""DescribeProducers: the idempotent producers that have written to a partition."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
 
 TIMESTAMP = 1_700_000_000_000
-"""That of `batch_of`."""
+"""The timestamp that `batch_of` uses."""
 
 
 async def describe(wire: Wire, *topics: tuple[str, list[int]]) -> Any:
@@ -25,7 +25,7 @@ async def describe(wire: Wire, *topics: tuple[str, list[int]]) -> Any:
 
 
 async def write(wire: Wire, *batches: tuple[bytes, ...]) -> int:
-    """Have a new producer write batches to t-0; its id."""
+    """Write batches to t-0 as a new producer, and return its id."""
     new = await wire.ask(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=1000), 4)
     sequence = 0
     for values in batches:
@@ -51,7 +51,7 @@ def states(partition: Any) -> list[tuple[int, ...]]:
     ]
 
 
-def test_each_producer_is_told_with_its_last_batch_also_after_a_restart(tmp_path: Path) -> None:
+def test_each_producer_is_listed_with_its_last_batch_even_after_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", 2)
@@ -68,7 +68,7 @@ def test_each_producer_is_told_with_its_last_batch_also_after_a_restart(tmp_path
     asyncio.run(scenario())
 
 
-def test_partitions_are_answered_in_the_requests_order_each_by_itself(tmp_path: Path) -> None:
+def test_each_partition_gets_its_own_result_in_request_order(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -87,7 +87,7 @@ def test_partitions_are_answered_in_the_requests_order_each_by_itself(tmp_path: 
     asyncio.run(scenario())
 
 
-def test_one_answer_has_only_so_many_producers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_producers_in_a_response_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(describe_producers, "MAX_DESCRIBED_PRODUCERS", 3)
 
     async def scenario() -> None:

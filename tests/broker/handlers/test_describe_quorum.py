@@ -25,7 +25,7 @@ def asking(*topics: tuple[str, list[int]]) -> DescribeQuorumRequest:
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_the_node_leads_alone_and_is_as_far_as_its_log(tmp_path: Path, version: int) -> None:
+def test_a_single_node_is_the_leader_and_only_voter(tmp_path: Path, version: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             response = await wire.ask(asking((METADATA, [0])), version)
@@ -57,7 +57,9 @@ def test_the_high_watermark_grows_with_each_command(tmp_path: Path) -> None:
     [[("t", [0])], [(METADATA, [1])], [(METADATA, [0, 1])], [(METADATA, [0]), ("t", [0])], [(METADATA, [0, 0])]],
     ids=["other", "partition", "partitions", "topics", "twice"],
 )
-def test_anything_else_or_anything_besides_is_not_hosted(tmp_path: Path, topics: list[tuple[str, list[int]]]) -> None:
+def test_a_request_for_more_than_the_metadata_partition_is_rejected(
+    tmp_path: Path, topics: list[tuple[str, list[int]]]
+) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             response = await wire.ask(asking(*topics), 2)
@@ -72,7 +74,7 @@ def test_anything_else_or_anything_besides_is_not_hosted(tmp_path: Path, topics:
     asyncio.run(scenario())
 
 
-def test_nothing_asked_is_no_error(tmp_path: Path) -> None:
+def test_an_empty_request_gets_an_empty_response(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             response = await wire.ask(asking(), 2)

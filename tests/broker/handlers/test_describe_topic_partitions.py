@@ -41,12 +41,12 @@ def page(node: FakeNode, *names: str, **more: Any) -> Page:
     return topics, None if following is None else (following.topic_name, following.partition_index)
 
 
-def test_topics_come_by_name_each_once() -> None:
+def test_topics_are_sorted_by_name_and_deduplicated() -> None:
     node = with_topics(b=3, c=2, a=1)
     assert page(node, "c", "b", "b") == ([("b", 0, [0, 1, 2]), ("c", 0, [0, 1])], None)
 
 
-def test_all_topics_come_when_none_is_named() -> None:
+def test_an_empty_list_selects_all_topics() -> None:
     assert page(with_topics(b=1, a=2)) == ([("a", 0, [0, 1]), ("b", 0, [0])], None)
 
 
@@ -59,7 +59,7 @@ def test_a_partition_is_described() -> None:
     assert partition.eligible_leader_replicas == partition.last_known_elr == partition.offline_replicas == []
 
 
-def test_a_partition_whose_leader_is_gone_has_none() -> None:
+def test_a_partition_on_a_missing_node_has_no_leader() -> None:
     node = with_topics(a=1)
     del node.image.nodes[1]
     [partition] = ask(node, "a").topics[0].partitions
@@ -67,7 +67,7 @@ def test_a_partition_whose_leader_is_gone_has_none() -> None:
     assert partition.offline_replicas == [1]
 
 
-def test_unknown_and_illegal_names_have_their_errors() -> None:
+def test_unknown_and_illegal_names_get_different_errors() -> None:
     told = ask(with_topics(b=1), "zz", "b", "a b")
     assert [(t.name, t.error_code) for t in told.topics] == [("a b", 17), ("b", 0), ("zz", 3)]
     assert {t.topic_authorized_operations for t in told.topics} == {3576}
@@ -93,14 +93,14 @@ def test_a_page_ends_at_its_limit(limit: int, topics: list[Any], cursor: tuple[s
     assert page(with_topics(b=3, c=2), "b", "c", limit=limit) == (topics, cursor)
 
 
-def test_unknown_topics_fill_no_page_but_come_after_a_full_one() -> None:
+def test_unknown_topics_do_not_count_towards_the_limit_but_wait_if_the_page_is_full() -> None:
     node = with_topics(b=3)
     assert page(node, "zz", "b", "aa", limit=1) == ([("aa", 3, []), ("b", 0, [0])], ("b", 1))
     assert page(node, "zz", "b", limit=3) == ([("b", 0, [0, 1, 2])], ("zz", 0))
     assert page(node, "zz", "aa", limit=1) == ([("aa", 3, []), ("zz", 3, [])], None)
 
 
-def test_a_page_has_a_largest_size() -> None:
+def test_the_page_size_is_capped() -> None:
     node = with_topics(a=MAX_PAGE_PARTITIONS + 1)
     assert page(node, "a", limit=1 << 30)[1] == ("a", MAX_PAGE_PARTITIONS)
 
@@ -138,12 +138,12 @@ def test_a_negative_cursor_over_all_topics_finds_nothing() -> None:
     assert page(with_topics(b=2), cursor=("b", -1)) == ([], None)
 
 
-def test_a_negative_cursor_counts_before_an_empty_name() -> None:
+def test_a_negative_cursor_is_checked_before_an_empty_name() -> None:
     assert page(with_topics(b=2), "", cursor=("b", -1)) == ([("", ErrorCode.INVALID_REQUEST, [])], None)
 
 
 @given(counts=st.lists(st.integers(1, 7), min_size=1, max_size=5), limit=st.integers(1, 9), named=st.booleans())
-def test_pages_together_are_everything_once(counts: list[int], limit: int, named: bool) -> None:
+def test_paging_returns_every_partition_exactly_once(counts: list[int], limit: int, named: bool) -> None:
     topics = {f"t{index}": count for index, count in enumerate(counts)}
     node = with_topics(**topics)
     names = list(topics) if named else []

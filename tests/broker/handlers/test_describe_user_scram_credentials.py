@@ -1,4 +1,4 @@
-"""DescribeUserScramCredentials: nobody has any."""
+"""DescribeUserScramCredentials: no user has credentials."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ def describe(names: list[str] | None) -> Any:
 
 
 @pytest.mark.parametrize("names", [None, []])
-def test_all_users_are_none(names: list[str] | None) -> None:
+def test_listing_all_users_returns_nothing(names: list[str] | None) -> None:
     response = describe(names)
     assert (response.error_code, response.error_message, response.results) == (0, "", [])
 
 
-def test_each_user_is_unknown_and_one_who_is_named_twice_is_refused_once() -> None:
+def test_every_user_is_unknown_and_a_duplicate_is_rejected_once() -> None:
     response = describe(["a", "b", "a", ""])
     assert response.error_code == 0
     assert [(each.user, each.error_code, each.credential_infos) for each in response.results] == [

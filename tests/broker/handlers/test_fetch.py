@@ -1,4 +1,4 @@
-"""Fetch over the wire: from where, how much, and what is answered where there is nothing."""
+"""Fetch over the wire: offsets, size limits and errors."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 
 BATCH = len(batch_of(bytes(1000)))
 SLACK_BYTES = 4096 + BATCH
-"""A read may end at a batch that the index knows, and so a little before its limit."""
+"""A read may stop at an indexed batch, slightly before its limit."""
 VERSIONS = range(4, 19)
 FIRST_VERSION_WITH_IDS = 13
 FIRST_VERSION_WITH_REPLICA_STATE = 15
@@ -43,7 +43,7 @@ def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
 
 
 async def fill(wire: Wire, count: int, *, topic: str = "t", partition: int = 0, size: int = 1000) -> None:
-    """Produce so many batches of one record."""
+    """Produce ``count`` batches of one record each."""
     for _ in range(count):
         part = only_partition(await wire.ask(produce(topic, batch_of(bytes(size)), partition=partition), 9))
         assert part.error_code == 0
@@ -96,7 +96,7 @@ def test_a_read_from_the_middle_of_a_batch_gives_the_whole_batch(tmp_path: Path)
     on_a_node(tmp_path, scenario)
 
 
-def test_more_partitions_than_files_may_be_open_are_read_with_no_more_files_and_no_error(tmp_path: Path) -> None:
+def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_path: Path) -> None:
     async def scenario() -> None:
         files, partitions, most_files = WatchedFiles(), 100, 16
         async with (
@@ -123,7 +123,7 @@ def test_more_partitions_than_files_may_be_open_are_read_with_no_more_files_and_
     asyncio.run(scenario())
 
 
-def test_nothing_comes_at_the_end_and_an_error_beyond_it(tmp_path: Path) -> None:
+def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 2)
         assert await fetched(wire, 2) == []
@@ -178,12 +178,12 @@ def test_partition_max_bytes_ends_at_a_whole_batch(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("limits", [{"max_bytes": 1}, {"partition_max_bytes": 1}, {"max_bytes": 0}, {"max_bytes": -1}])
-def test_one_batch_comes_however_small_the_limits_are(tmp_path: Path, limits: dict[str, int]) -> None:
+def test_one_batch_is_returned_however_small_the_limits_are(tmp_path: Path, limits: dict[str, int]) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         for partition in (0, 1):
             await fill(wire, 3, partition=partition)
         assert await sizes(wire, wanting((0, 0), (1, 0), **limits)) == [BATCH, 0]
-        assert await sizes(wire, wanting((2, 0), (1, 2), **limits)) == [0, BATCH], "of the first that has one"
+        assert await sizes(wire, wanting((2, 0), (1, 2), **limits)) == [0, BATCH], "the first partition is empty"
 
     on_a_node(tmp_path, scenario)
 
@@ -200,7 +200,7 @@ def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Path) ->
     on_a_node(tmp_path, scenario)
 
 
-def test_the_nodes_own_limit_holds_whatever_a_client_asks_for(tmp_path: Path) -> None:
+def test_fetch_max_bytes_caps_the_clients_limit(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 10)
         assert await sizes(wire, wanting((0, 0), max_bytes=2**31 - 1)) == [(4096 // BATCH) * BATCH]
@@ -208,7 +208,7 @@ def test_the_nodes_own_limit_holds_whatever_a_client_asks_for(tmp_path: Path) ->
     on_a_node(tmp_path, scenario, fetch_max_bytes=4096)
 
 
-def test_a_batch_larger_than_every_limit_still_comes_whole(tmp_path: Path) -> None:
+def test_a_batch_larger_than_every_limit_is_still_returned_whole(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 1, size=900_000)
         assert await sizes(wire, wanting((0, 0), max_bytes=1000, partition_max_bytes=10)) == [BATCH + 899_000 + 2]
@@ -226,7 +226,7 @@ def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_path: 
     on_a_node(tmp_path, scenario)
 
 
-def test_leader_epochs_of_other_times_are_told(tmp_path: Path) -> None:
+def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 1)
         await node.rollovers.begin(node.led.by_name["t"][0], "recovery")
@@ -243,7 +243,7 @@ def test_leader_epochs_of_other_times_are_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_other_replicas_are_sent_away(tmp_path: Path, version: int) -> None:
+def test_replica_fetches_are_rejected(tmp_path: Path, version: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 1)
         is_named_apart = version >= FIRST_VERSION_WITH_REPLICA_STATE
@@ -257,8 +257,8 @@ def test_other_replicas_are_sent_away(tmp_path: Path, version: int) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_what_was_pinned_for_answers_is_let_go(tmp_path: Path) -> None:
-    """With few handles, a chain of many segments can be read again and again only if they are given back."""
+def test_file_handles_are_released_after_each_response(tmp_path: Path) -> None:
+    """With few handles, many segments can only be read repeatedly if the handles are released."""
 
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "rolls", walrus_segment_entries="1")
@@ -274,9 +274,7 @@ def test_what_was_pinned_for_answers_is_let_go(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario, max_open_files=16)
 
 
-def test_a_topic_deleted_while_it_is_read_ends_readers_with_an_error_and_nothing_worse(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_deleting_a_topic_gives_its_readers_a_clean_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await fill(wire, 20, size=500_000)
 

@@ -1,4 +1,4 @@
-"""Fetch sessions over the wire (KIP-227): partitions are named once, and told of when there is something to tell."""
+"""Fetch sessions over the wire (KIP-227): a client lists its partitions once, and then only gets changes."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ async def put(wire: Wire, partition: int) -> None:
 
 
 @pytest.mark.parametrize("version", [7, BY_NAME, BY_ID, 18])
-def test_the_first_answer_tells_all_and_the_next_ones_what_changed(tmp_path: Path, version: int) -> None:
+def test_the_first_response_is_full_and_later_ones_are_incremental(tmp_path: Path, version: int) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await put(writer, 1)
         assert await consumer.fetch({0: 0, 1: 0, 2: 0}) == {0: (0, 0, 0), 1: (0, 1, 1), 2: (0, 0, 0)}
@@ -115,7 +115,7 @@ def test_partitions_are_added_and_forgotten(tmp_path: Path) -> None:
     in_a_session(tmp_path, scenario)
 
 
-def test_a_session_without_partitions_is_over(tmp_path: Path) -> None:
+def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Path) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await consumer.fetch({0: 0})
         former = consumer.session_id, consumer.epoch + 1
@@ -129,7 +129,7 @@ def test_a_session_without_partitions_is_over(tmp_path: Path) -> None:
     in_a_session(tmp_path, scenario)
 
 
-def test_an_error_is_told_each_time_and_a_moved_log_start_once(tmp_path: Path) -> None:
+def test_an_error_is_reported_every_time_but_a_new_log_start_only_once(tmp_path: Path) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await put(writer, 1)
         await put(writer, 1)
@@ -144,8 +144,8 @@ def test_an_error_is_told_each_time_and_a_moved_log_start_once(tmp_path: Path) -
     in_a_session(tmp_path, scenario)
 
 
-def test_a_partition_that_had_records_gives_way_to_the_others(tmp_path: Path) -> None:
-    """Else one busy partition could keep the others out of limited answers for ever."""
+def test_partitions_with_records_take_turns(tmp_path: Path) -> None:
+    """Otherwise one busy partition could starve the others when the response size is limited."""
 
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await consumer.fetch({0: 0, 1: 0, 2: 0})
@@ -185,7 +185,7 @@ def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Path) -> 
         (None, 2**31 - 1, ErrorCode.INVALID_FETCH_SESSION_EPOCH),
     ],
 )
-def test_another_session_or_epoch_than_expected_is_an_error_of_the_whole_request(
+def test_a_wrong_session_id_or_epoch_fails_the_whole_request(
     tmp_path: Path, session_id: int | None, epoch: int, error: ErrorCode
 ) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
@@ -195,12 +195,12 @@ def test_another_session_or_epoch_than_expected_is_an_error_of_the_whole_request
         answer = await consumer.wire.ask(consumer.request({1: 0}, max_wait_ms=FOREVER_MS), consumer.version)
         assert (answer.error_code, answer.session_id, answer.responses) == (error, 0, [])
         consumer.session_id, consumer.epoch = own, 1
-        assert await consumer.fetch() == {}, "the session itself goes on"
+        assert await consumer.fetch() == {}, "the session is still valid"
 
     in_a_session(tmp_path, scenario)
 
 
-def test_a_session_of_names_and_one_of_ids_dont_mix(tmp_path: Path) -> None:
+def test_a_session_that_uses_topic_names_rejects_topic_ids(tmp_path: Path) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await consumer.fetch({0: 0})
         answer = await consumer.wire.ask(consumer.request({1: 0}), BY_ID)
@@ -209,22 +209,22 @@ def test_a_session_of_names_and_one_of_ids_dont_mix(tmp_path: Path) -> None:
     in_a_session(tmp_path, scenario, BY_NAME)
 
 
-def test_a_session_ends_with_its_last_epoch_and_begins_anew_with_the_first(tmp_path: Path) -> None:
+def test_the_initial_epoch_replaces_a_session_and_the_final_epoch_closes_it(tmp_path: Path) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         await consumer.fetch({0: 0})
         first = consumer.session_id
         consumer.epoch = INITIAL_EPOCH
         await consumer.fetch({0: 0})
         assert consumer.session_id != first
-        assert len(node.services.fetch_sessions) == 1, "the old one made way"
+        assert len(node.services.fetch_sessions) == 1, "the old session was replaced"
         consumer.epoch = FINAL_EPOCH
-        assert await consumer.fetch({0: 0}) == {0: (0, 0, 0)}, "a full answer of its own"
+        assert await consumer.fetch({0: 0}) == {0: (0, 0, 0)}, "a full response without a session"
         assert (consumer.session_id, len(node.services.fetch_sessions)) == (0, 0)
 
     in_a_session(tmp_path, scenario)
 
 
-def test_without_room_for_sessions_every_answer_is_full(tmp_path: Path) -> None:
+def test_every_response_is_full_without_session_slots(tmp_path: Path) -> None:
     async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
         for _ in range(2):
             assert set(await consumer.fetch({0: 0, 1: 0})) == {0, 1}

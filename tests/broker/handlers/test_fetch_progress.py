@@ -1,4 +1,4 @@
-"""Telling consumers that get no further from those that do."""
+"""Detecting consumers that make no progress."""
 
 from walrusmq.broker.handlers import fetch_progress
 from walrusmq.broker.handlers.fetch_progress import FetchProgress
@@ -6,17 +6,17 @@ from walrusmq.broker.handlers.fetch_progress import FetchProgress
 HERE = ("t", 0)
 
 
-def test_a_consumer_is_stuck_that_asks_for_the_same_again_and_again() -> None:
+def test_a_consumer_that_keeps_fetching_the_same_offset_is_stuck() -> None:
     progress = FetchProgress()
     assert [progress.is_stuck(HERE, 5) for _ in range(5)] == [False, False, True, False, True]
 
 
-def test_a_consumer_that_goes_on_or_back_once_is_not_stuck() -> None:
+def test_a_consumer_that_advances_or_rewinds_once_is_not_stuck() -> None:
     progress = FetchProgress()
     assert not any(progress.is_stuck(HERE, offset) for offset in [1, 2, 2, 3, 3, 2, 2, 4])
 
 
-def test_only_so_many_partitions_are_watched_at_a_time() -> None:
+def test_the_number_of_watched_partitions_is_limited() -> None:
     progress = FetchProgress()
     for index in range(fetch_progress.MAX_WATCHED_PARTITIONS + 1):
         progress.is_stuck(("t", index), 0)

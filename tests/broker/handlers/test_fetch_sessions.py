@@ -37,7 +37,7 @@ def test_an_incremental_request_changes_adds_and_forgets() -> None:
     assert session.partitions["t", 0].fetch_offset == 7
 
 
-def test_what_a_client_was_told_survives_its_change_of_offset() -> None:
+def test_the_last_reported_high_watermark_survives_an_offset_change() -> None:
     sessions = FetchSessions(10)
     session = sessions.create(named(wanted(0)), False, 0.0)
     assert session is not None
@@ -79,7 +79,7 @@ def test_forgetting_the_last_partition_ends_the_session() -> None:
     assert len(sessions) == 0
 
 
-def test_whoever_has_most_sessions_makes_room_for_others() -> None:
+def test_the_client_with_the_most_sessions_is_evicted_first() -> None:
     sessions = FetchSessions(6)
     greedy = [sessions.create(named(wanted(0)), False, 0.0, "greedy") for _ in range(6)]
     assert sessions.create(named(wanted(0)), False, 1.0, "greedy") is None
@@ -91,7 +91,7 @@ def test_whoever_has_most_sessions_makes_room_for_others() -> None:
     assert len(sessions) == 6
 
 
-def test_a_full_cache_gives_no_session_until_one_has_been_idle_for_long() -> None:
+def test_a_full_cache_creates_no_session_until_one_has_been_idle_long_enough() -> None:
     sessions = FetchSessions(1)
     first = sessions.create(named(wanted(0)), False, 0.0)
     assert first is not None

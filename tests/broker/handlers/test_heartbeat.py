@@ -1,4 +1,4 @@
-"""Heartbeats as they go over the wire: those that repeat are answered as the first one is."""
+"""Heartbeat over the wire: a repeated heartbeat is handled like the first one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def beat_of(group: str, member_id: str, generation: int) -> HeartbeatRequest:
 
 
 @pytest.mark.parametrize("version", range(5))
-def test_a_repeated_heartbeat_is_answered_as_the_first_and_counted(tmp_path: Path, version: int) -> None:
+def test_repeated_heartbeats_are_answered_and_counted(tmp_path: Path, version: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -32,13 +32,13 @@ def test_a_repeated_heartbeat_is_answered_as_the_first_and_counted(tmp_path: Pat
                 assert (await wire.ask(beat, version)).error_code == 0
                 assert wire.last_correlation_id == wire._correlation_id
                 if number == 2:
-                    assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers, "others come between"
+                    assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers, "interleaved request"
             assert node.metrics.requests[HEARTBEAT_KEY] - before == 5
 
     asyncio.run(scenario())
 
 
-def test_one_connection_may_beat_for_many_members(tmp_path: Path) -> None:
+def test_one_connection_can_carry_heartbeats_for_several_members(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -53,7 +53,7 @@ def test_one_connection_may_beat_for_many_members(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_repeated_heartbeat_hears_of_a_rebalance_and_of_its_end(tmp_path: Path) -> None:
+def test_repeated_heartbeats_see_a_rebalance_start_and_finish(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
             await make_coordinator(wire)

@@ -34,7 +34,7 @@ async def new_producer(wire: Wire) -> int:
 async def send(
     wire: Wire, producer_id: int, sequence: int, *values: bytes, epoch: int = 0, **how: Any
 ) -> tuple[int, int]:
-    """One batch to ``t``: error code and base offset."""
+    """Send one batch to ``t``. Return the error code and the base offset."""
     batch = batch_of(*(values or (b"%d" % sequence,)), producer=Producer(producer_id, epoch, sequence))
     part = only_partition(await wire.ask(produce("t", batch, **how), 9))
     return part.error_code, part.base_offset
@@ -46,7 +46,7 @@ async def roll(node: Node) -> None:
     assert len(sealed_of(node, "t")) == before + 1
 
 
-def test_a_repeat_is_stored_once_and_answered_with_its_first_offset(tmp_path: Path) -> None:
+def test_a_retry_is_stored_once_and_gets_the_original_offset(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -61,7 +61,7 @@ def test_a_repeat_is_stored_once_and_answered_with_its_first_offset(tmp_path: Pa
     asyncio.run(scenario())
 
 
-def test_a_flood_of_producers_through_one_connection_costs_no_other_its_retry(
+def test_a_flood_of_producers_on_one_connection_does_not_evict_other_producers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(producers, "MAX_PRODUCERS", 20)
@@ -77,7 +77,7 @@ def test_a_flood_of_producers_through_one_connection_costs_no_other_its_retry(
     asyncio.run(scenario())
 
 
-def test_a_gap_is_refused_and_what_fills_it_is_taken(tmp_path: Path) -> None:
+def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -90,7 +90,7 @@ def test_a_gap_is_refused_and_what_fills_it_is_taken(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_producer_that_the_partition_doesnt_know_may_begin_anywhere(tmp_path: Path) -> None:
+def test_an_unknown_producer_can_start_at_any_sequence_number(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -102,7 +102,7 @@ def test_a_producer_that_the_partition_doesnt_know_may_begin_anywhere(tmp_path: 
     asyncio.run(scenario())
 
 
-def test_epochs_only_grow_and_each_begins_at_0(tmp_path: Path) -> None:
+def test_epochs_only_increase_and_each_starts_at_sequence_0(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -115,7 +115,7 @@ def test_epochs_only_grow_and_each_begins_at_0(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_sequences_wrap_round(tmp_path: Path) -> None:
+def test_sequence_numbers_wrap_around(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -127,7 +127,7 @@ def test_sequences_wrap_round(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_the_last_five_batches_are_recognised_in_each_partition_by_itself(tmp_path: Path) -> None:
+def test_each_partition_remembers_the_last_five_batches(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", 2)
@@ -143,7 +143,7 @@ def test_the_last_five_batches_are_recognised_in_each_partition_by_itself(tmp_pa
     asyncio.run(scenario())
 
 
-def test_acks_0_stores_a_repeat_once_too(tmp_path: Path) -> None:
+def test_a_retry_with_acks_0_is_stored_once(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -158,7 +158,9 @@ def test_acks_0_stores_a_repeat_once_too(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("rollovers", [0, 1, 3])
 @pytest.mark.parametrize("end", ["stop", "kill", "power"])
-def test_repeats_and_gaps_are_known_after_rollovers_and_any_end(tmp_path: Path, rollovers: int, end: str) -> None:
+def test_duplicates_and_gaps_are_detected_after_rollovers_restarts_and_crashes(
+    tmp_path: Path, rollovers: int, end: str
+) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path, rollovers)
         node = Node(settings(tmp_path), files=disk)
@@ -187,7 +189,7 @@ def test_repeats_and_gaps_are_known_after_rollovers_and_any_end(tmp_path: Path, 
     asyncio.run(scenario())
 
 
-def test_a_batch_and_its_repeat_that_both_wait_for_a_rollover_are_stored_once(tmp_path: Path) -> None:
+def test_a_batch_and_its_retry_that_both_wait_for_a_rollover_are_stored_once(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as again:
             await create_topic(wire, "t")
@@ -207,7 +209,7 @@ def test_a_batch_and_its_repeat_that_both_wait_for_a_rollover_are_stored_once(tm
     asyncio.run(scenario())
 
 
-def test_five_in_flight_through_many_rollovers_keep_their_order(tmp_path: Path) -> None:
+def test_five_batches_in_flight_stay_in_order_across_rollovers(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", walrus_segment_entries="1")
@@ -225,7 +227,7 @@ def test_five_in_flight_through_many_rollovers_keep_their_order(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_no_producer_id_comes_twice_over_restarts(tmp_path: Path) -> None:
+def test_producer_ids_are_unique_across_restarts(tmp_path: Path) -> None:
     async def scenario() -> None:
         ids: list[int] = []
         for _ in range(4):
@@ -247,7 +249,7 @@ def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
             producer = await new_producer(wire)
             assert await send(wire, producer, 0) == (0, 0)
             node.led.by_name["t"][0].producers.await_hand_over(node.clock.now_ms())
-            for sequence in (2, 4):  # the second one is like the first, and takes the short way
+            for sequence in (2, 4):  # the second request repeats the first, so it takes the fast path
                 early = asyncio.create_task(send(wire, producer, sequence))
                 await asyncio.sleep(0)
                 assert await send(other, producer, sequence - 1) == (0, sequence - 1)

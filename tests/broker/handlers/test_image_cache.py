@@ -1,4 +1,4 @@
-"""Values that are kept as long as the cluster image stays as it is."""
+"""A cache that is valid until the cluster image changes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 
 
-def test_a_value_is_kept_until_the_image_moves_on() -> None:
+def test_a_value_is_cached_until_the_image_changes() -> None:
     image = ClusterImage()
     cache: ImageCache[str] = ImageCache(image)
     assert cache.get("a") is None
@@ -19,7 +19,7 @@ def test_a_value_is_kept_until_the_image_moves_on() -> None:
     assert cache.get("a") == "second"
 
 
-def test_the_oldest_goes_when_there_are_as_many_as_there_may_be() -> None:
+def test_a_full_cache_evicts_the_oldest_value() -> None:
     cache: ImageCache[int] = ImageCache(ClusterImage(), limit=2)
     for key in (1, 2, 3):
         assert cache.get(key) is None

@@ -1,4 +1,4 @@
-"""InitProducerId: ids that nobody has had, and what is refused."""
+"""InitProducerId: unique ids, and the requests that are rejected."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def test_an_idempotent_producer_gets_an_id_with_epoch_0(version: int, timeout_ms
     assert (error, epoch) == (0, 0)
 
 
-def test_no_id_comes_twice_and_a_block_serves_many() -> None:
+def test_ids_are_unique_and_allocated_in_blocks() -> None:
     node = FakeNode()
     ids = [ask(node)[1] for _ in range(BLOCK_SIZE + 1)]
     assert len(set(ids)) == len(ids)
     assert [command.count for command in node.proposed] == [BLOCK_SIZE, BLOCK_SIZE]
 
 
-def test_a_node_that_started_anew_continues_behind_its_former_block() -> None:
+def test_a_restarted_node_continues_after_its_previous_block() -> None:
     node = FakeNode()
     before = ask(node)[1]
     restarted = FakeNode()
@@ -73,13 +73,13 @@ def test_a_transactions_timeout_has_bounds(timeout_ms: int) -> None:
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_transactions_are_refused_with_an_error_that_clients_do_not_repeat(version: int) -> None:
+def test_transactions_are_refused_with_a_non_retriable_error(version: int) -> None:
     error, producer_id, epoch = ask(FakeNode(), version, transactional_id="x")
     assert (ErrorCode(error), producer_id, epoch) == (ErrorCode.UNSUPPORTED_VERSION, -1, -1)
     assert not ErrorCode(error).is_retriable
 
 
-def test_without_a_block_the_producer_is_asked_to_come_again() -> None:
+def test_the_producer_is_told_to_retry_if_no_block_can_be_allocated() -> None:
     node = FakeNode()
     node.refusals = [KafkaStorageError("disk full")]
     assert ask(node) == (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, -1, -1)

@@ -1,4 +1,4 @@
-"""JoinGroup as it goes over the wire."""
+"""JoinGroup over the wire."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIden
 
 
 @pytest.mark.parametrize(("version", "protocol"), [(4, ""), (6, ""), (7, None), (9, None)])
-def test_who_is_refused_is_told_no_protocol(tmp_path: Path, version: int, protocol: str | None) -> None:
+def test_a_rejected_join_has_no_protocol_name(tmp_path: Path, version: int, protocol: str | None) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -32,7 +32,7 @@ def test_who_is_refused_is_told_no_protocol(tmp_path: Path, version: int, protoc
 
 
 @pytest.mark.parametrize(("version", "protocol"), [(6, ""), (9, None)])
-def test_a_member_that_is_removed_while_it_waits_gets_no_id_to_join_with(
+def test_a_member_removed_during_its_join_gets_an_empty_member_id(
     tmp_path: Path, version: int, protocol: str | None
 ) -> None:
     async def scenario() -> None:
@@ -52,7 +52,7 @@ def test_a_member_that_is_removed_while_it_waits_gets_no_id_to_join_with(
     asyncio.run(scenario())
 
 
-def test_a_full_group_names_no_member(tmp_path: Path) -> None:
+def test_joining_a_full_group_returns_an_empty_member_id(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, group_max_size=1) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -65,14 +65,16 @@ def test_a_full_group_names_no_member(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("session_ms", [5_999, 1_800_001])
-def test_a_session_timeout_out_of_bounds_is_refused_whatever_the_group(tmp_path: Path, session_ms: int) -> None:
+def test_an_out_of_range_session_timeout_is_rejected_without_creating_the_group(
+    tmp_path: Path, session_ms: int
+) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
             for member_id in ("", "nobody"):
                 request = join_request("g", member_id=member_id, session_timeout_ms=session_ms)
                 assert (await wire.ask(request, 9)).error_code == ErrorCode.INVALID_SESSION_TIMEOUT
-            assert node.coordinator.group("g") is None, "a group that nobody could join was made"
+            assert node.coordinator.group("g") is None, "a rejected join created the group"
 
     asyncio.run(scenario())
 

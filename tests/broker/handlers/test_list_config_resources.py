@@ -34,20 +34,18 @@ def ask(types: list[int], version: int = 1) -> ListConfigResourcesResponse:
         ([GROUP], []),
     ],
 )
-def test_the_resources_of_the_types_that_are_asked_for_are_listed(
-    types: list[int], listed: list[tuple[int, str]]
-) -> None:
+def test_resources_of_the_requested_types_are_listed(types: list[int], listed: list[tuple[int, str]]) -> None:
     response = ask(types)
     assert response.error_code == 0
     assert [(each.resource_type, each.resource_name) for each in response.config_resources] == listed
 
 
 @pytest.mark.parametrize("types", [[0], [99], [TOPIC, 99]])
-def test_a_type_that_isnt_known_is_refused(types: list[int]) -> None:
+def test_an_unknown_type_is_rejected(types: list[int]) -> None:
     response = ask(types)
     assert (response.error_code, response.config_resources) == (ErrorCode.UNSUPPORTED_VERSION, [])
 
 
-def test_version_0_asks_for_client_metrics_subscriptions_and_there_are_none() -> None:
+def test_version_0_lists_no_client_metrics_subscriptions() -> None:
     response = ask([], version=0)
     assert (response.error_code, response.config_resources) == (0, [])

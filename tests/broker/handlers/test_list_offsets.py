@@ -66,7 +66,7 @@ def test_both_isolation_levels_see_the_same_without_transactions(node: FakeNode,
 
 
 @pytest.mark.parametrize("replica", [-3, -2, 0, 1, 7])
-def test_replicas_are_told_the_logs_end(node: FakeNode, replica: int) -> None:
+def test_replicas_get_the_log_end_offset(node: FakeNode, replica: int) -> None:
     assert ask(node, -1, replica_id=replica) == (0, -1, 10, 1)
 
 
@@ -80,7 +80,7 @@ def test_replicas_are_told_the_logs_end(node: FakeNode, replica: int) -> None:
         (T0 + 99_000, (0, -1, -1, -1)),
     ],
 )
-def test_a_time_finds_the_first_record_of_it_or_later(
+def test_a_timestamp_finds_the_first_record_at_or_after_it(
     node: FakeNode, timestamp: int, expected: tuple[int, int, int, int]
 ) -> None:
     assert ask(node, timestamp) == expected
@@ -96,7 +96,7 @@ def test_the_largest_timestamp_is_found(node: FakeNode) -> None:
     assert ask(node, -3) == (0, T0 + 9000, 3, 0)
 
 
-def test_an_empty_partition_has_ends_but_no_records(node: FakeNode) -> None:
+def test_an_empty_partition_has_start_and_end_offsets_but_no_timestamps(node: FakeNode) -> None:
     node.led.by_name["t"][1] = FakePartition()
     assert ask(node, -1, index=1) == ask(node, -2, index=1) == ask(node, -4, index=1) == (0, -1, 0, 0)
     assert ask(node, -3, index=1) == ask(node, T0, index=1) == (0, -1, -1, -1)
@@ -106,7 +106,7 @@ def test_an_empty_partition_has_ends_but_no_records(node: FakeNode) -> None:
     ("timestamp", "first_version"),
     [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 12), (-8, 12), (-100, 12)],
 )
-def test_special_timestamps_are_known_from_a_version_on(node: FakeNode, timestamp: int, first_version: int) -> None:
+def test_each_special_timestamp_needs_a_minimum_version(node: FakeNode, timestamp: int, first_version: int) -> None:
     for version in ALL_VERSIONS:
         expected = 0 if version >= first_version else ErrorCode.UNSUPPORTED_VERSION
         assert ask(node, timestamp, version)[0] == expected
@@ -124,7 +124,7 @@ def test_leader_epochs_are_checked(node: FakeNode) -> None:
         assert code(node, timestamp, current=2) is ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
-def test_partitions_that_are_not_there_or_led_elsewhere_have_their_errors(node: FakeNode) -> None:
+def test_unknown_partitions_and_those_led_elsewhere_get_errors(node: FakeNode) -> None:
     assert code(node, -1, topic="none") is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert code(node, -1, index=2) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert code(node, -1, index=-1) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -143,7 +143,7 @@ def partitions(name: str, *wanted: tuple[int, int]) -> ListOffsetsTopic:
     )
 
 
-def test_a_partition_that_is_asked_for_twice_is_refused_once(node: FakeNode) -> None:
+def test_a_duplicate_partition_is_rejected_once(node: FakeNode) -> None:
     node.led.by_name["t"][1] = FakePartition()
     request = ListOffsetsRequest(
         replica_id=-1, topics=[partitions("t", (0, -1)), partitions("none", (0, -1)), partitions("t", (1, -2), (0, -2))]
@@ -156,7 +156,7 @@ def test_a_partition_that_is_asked_for_twice_is_refused_once(node: FakeNode) -> 
     assert told.topics[0].partitions[0].offset == -1
 
 
-def test_nothing_is_answered_for_nothing(node: FakeNode) -> None:
+def test_an_empty_request_gets_an_empty_response(node: FakeNode) -> None:
     assert answer(list_offsets, ListOffsetsRequest(replica_id=-1), node, 11).topics == []
     empty = ListOffsetsRequest(replica_id=-1, topics=[partitions("t")])
     assert answer(list_offsets, empty, node, 11).topics == []

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: nothing moves."""
+"""ListPartitionReassignments: the list is always empty."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from walrusmq.protocol.messages.list_partition_reassignments import (
 
 
 @pytest.mark.parametrize("topics", [None, [], [ListPartitionReassignmentsTopics(name="none", partition_indexes=[9])]])
-def test_no_partition_moves_whatever_is_asked_for(topics: list[ListPartitionReassignmentsTopics] | None) -> None:
+def test_no_reassignments_are_listed_for_any_filter(topics: list[ListPartitionReassignmentsTopics] | None) -> None:
     request = ListPartitionReassignmentsRequest(topics=topics, timeout_ms=0)
     response = answer(list_partition_reassignments, request, FakeNode(), 0)
     assert (response.error_code, response.error_message, response.topics) == (0, None, [])

@@ -1,4 +1,4 @@
-"""A new idempotent producer whose first batch is lost, with others of its own behind it on the way."""
+"""A new idempotent producer loses its first batch while later ones are in flight."""
 
 import asyncio
 import errno
@@ -14,7 +14,7 @@ from walrusmq.protocol.records.batch import Producer
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])
-def test_what_was_sent_behind_a_lost_first_batch_waits_until_that_has_come_again(tmp_path: Path, call: str) -> None:
+def test_later_batches_are_rejected_until_the_lost_first_batch_is_retried(tmp_path: Path, call: str) -> None:
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:

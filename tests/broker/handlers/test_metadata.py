@@ -65,7 +65,7 @@ def test_a_topic_is_described_with_leader_and_replicas(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_all_topics_are_asked_for_with_null_and_in_version_0_with_an_empty_list(version: int) -> None:
+def test_null_selects_all_topics_and_so_does_an_empty_list_in_version_0(version: int) -> None:
     node = with_topics("a", "b")
     everything = MetadataRequest(topics=[] if version == 0 else None)
     assert codes(ask(everything, node, version)) == {"a": 0, "b": 0}
@@ -73,18 +73,18 @@ def test_all_topics_are_asked_for_with_null_and_in_version_0_with_an_empty_list(
         assert codes(ask(by_name(), node, version)) == {}
 
 
-def test_cluster_id_and_controller_are_told() -> None:
+def test_the_response_has_the_cluster_id_and_the_controller() -> None:
     node = FakeNode()
     response = ask(by_name(), node)
     assert (response.cluster_id, response.controller_id, response.error_code) == (node.me.cluster_id, 1, 0)
 
 
-def test_our_own_address_is_the_one_that_the_client_came_in_on() -> None:
+def test_a_node_advertises_the_address_that_the_client_connected_to() -> None:
     [broker] = ask(by_name(), FakeNode(), local_host="192.168.7.7", local_port=19092).brokers
     assert (broker.node_id, broker.host, broker.port, broker.rack) == (1, "192.168.7.7", 19092, None)
 
 
-def test_other_nodes_have_their_listener_of_the_same_name() -> None:
+def test_other_nodes_are_listed_by_id_with_their_matching_listener() -> None:
     node = FakeNode()
     node.join(3, CLIENT=("three", 3000))
     node.join(2, "rack", CLIENT=("two", 2000), OTHER=("other", 1))
@@ -93,18 +93,18 @@ def test_other_nodes_have_their_listener_of_the_same_name() -> None:
     assert brokers[1:] == [(2, "two", 2000, "rack"), (3, "three", 3000, None)]
 
 
-def test_a_name_that_is_asked_for_twice_is_answered_once() -> None:
+def test_a_duplicate_name_is_answered_once() -> None:
     assert len(ask(by_name("a", "a"), with_topics("a")).topics) == 1
 
 
-def test_unknown_and_illegal_names_have_their_errors() -> None:
+def test_unknown_and_illegal_names_get_different_errors() -> None:
     response = ask(by_name("none", "a b", "", "a", allow_auto_topic_creation=False), with_topics("a"))
     assert codes(response) == {"a": 0, "none": 3, "a b": 17, "": 17}
     for topic in response.topics[1:]:
         assert (topic.topic_id, topic.partitions) == (ZERO_UUID, [])
 
 
-def test_the_present_leader_epoch_is_told_after_a_rollover() -> None:
+def test_the_leader_epoch_is_up_to_date_after_a_rollover() -> None:
     node = with_topics("a")
     before = ask(by_name("a"), node).topics[0].partitions[0].leader_epoch
     node.apply(
@@ -117,7 +117,7 @@ def test_the_present_leader_epoch_is_told_after_a_rollover() -> None:
     assert (before, ask(by_name("a"), node).topics[0].partitions[0].leader_epoch) == (0, 1)
 
 
-def test_a_partition_whose_leader_is_gone_has_none() -> None:
+def test_a_partition_on_a_missing_node_has_no_leader() -> None:
     node = with_topics("a")
     del node.image.nodes[1]
     [partition] = ask(by_name("a"), node).topics[0].partitions
@@ -134,7 +134,7 @@ def test_topics_are_found_by_id(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", [12, 13])
-def test_names_beside_ids_count_for_nothing(version: int) -> None:
+def test_names_are_ignored_if_the_request_has_ids(version: int) -> None:
     node = with_topics("a", "b")
     assert codes(ask(by_id(topic_id("a"), name="b"), node, version)) == {"a": 0}
     mixed = MetadataRequest(topics=[*by_name("b", "new").topics, *by_id(topic_id("a"), name="").topics])  # type: ignore
@@ -153,14 +153,14 @@ def test_ids_are_refused_before_version_12(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", [12, 13])
-def test_neither_name_nor_id_is_answered_as_kafka_does(version: int) -> None:
+def test_a_topic_without_a_name_or_id_fails_the_request_as_in_kafka(version: int) -> None:
     request = MetadataRequest(topics=[MetadataRequestTopic(name=None), MetadataRequestTopic(name="a")])
     response = ask(request, with_topics("a"), version)
     assert codes(response) == {"": -1, "a": -1}
     assert response.error_code == (-1 if version >= 13 else 0)
 
 
-def test_operations_are_told_only_when_asked_for() -> None:
+def test_authorized_operations_are_only_included_on_request() -> None:
     node = with_topics("a")
     silent = ask(by_name("a", "none", allow_auto_topic_creation=False), node, 8)
     assert silent.cluster_authorized_operations == NO_OPERATIONS
@@ -183,7 +183,7 @@ def test_an_unknown_id_has_no_operations() -> None:
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_a_topic_that_is_asked_for_is_there_in_the_very_answer(version: int) -> None:
+def test_an_auto_created_topic_is_in_the_same_response(version: int) -> None:
     node = FakeNode(num_partitions=3)
     response = ask(by_name("new"), node, version)
     assert codes(response) == {"new": 0}
@@ -205,20 +205,20 @@ def test_nothing_is_created_when_the_node_does_not_allow_it() -> None:
 
 
 @pytest.mark.parametrize("name", ["", ".", "a b", "x" * 250])
-def test_no_topic_of_an_illegal_name_is_created(name: str) -> None:
+def test_a_topic_with_an_illegal_name_is_not_created(name: str) -> None:
     node = FakeNode()
     assert codes(ask(by_name(name, "good"), node)) == {"good": 0, name: 17}
     assert [command.name for command in node.proposed] == ["good"]
 
 
-def test_no_topic_that_collides_with_another_is_created() -> None:
+def test_a_topic_with_a_colliding_name_is_not_created() -> None:
     node = with_topics("a.b")
     assert codes(ask(by_name("a_b"), node)) == {"a_b": 17}
     assert not node.proposed
 
 
 @pytest.mark.parametrize("name", ["__consumer_offsets", "__transaction_state", "__cluster_metadata"])
-def test_topics_of_the_brokers_own_are_not_created_for_clients(name: str) -> None:
+def test_internal_topics_are_not_auto_created(name: str) -> None:
     node = FakeNode()
     response = ask(by_name(name), node)
     assert codes(response) == {name: 3}
@@ -232,12 +232,12 @@ def test_asking_for_all_topics_creates_none() -> None:
     assert not node.proposed
 
 
-def test_a_default_that_the_cluster_cannot_meet_is_named() -> None:
+def test_an_impossible_default_replication_factor_is_reported() -> None:
     node = FakeNode(default_replication_factor=3)
     assert codes(ask(by_name("new"), node)) == {"new": ErrorCode.INVALID_REPLICATION_FACTOR}
 
 
-def test_a_topic_that_cannot_be_created_now_is_asked_for_again() -> None:
+def test_a_failed_auto_creation_gets_a_retriable_error() -> None:
     node = FakeNode()
     node.refusals = [KafkaStorageError("disk full")]
     assert codes(ask(by_name("first", "second"), node)) == {"second": 0, "first": ErrorCode.LEADER_NOT_AVAILABLE}
@@ -263,7 +263,7 @@ def test_one_request_creates_a_bounded_number_of_partitions() -> None:
     assert not node.proposed
 
 
-def test_answers_follow_the_image() -> None:
+def test_responses_reflect_changes_to_the_image() -> None:
     node = with_topics("a")
     everything = MetadataRequest(topics=None)
     assert codes(ask(everything, node)) == {"a": 0}
@@ -279,7 +279,7 @@ def outcome(request: MetadataRequest, node: FakeNode, version: int = 12, **conne
 MANY = LEAST_PARTITIONS_TO_KEEP
 
 
-def test_a_large_answer_is_encoded_once_for_all_who_see_the_same() -> None:
+def test_a_large_response_is_encoded_once_for_identical_requests() -> None:
     node = with_topics("a", partitions=MANY)
     everything = MetadataRequest(topics=None)
     first = outcome(everything, node)
@@ -293,7 +293,7 @@ def test_a_large_answer_is_encoded_once_for_all_who_see_the_same() -> None:
     assert outcome(everything, node) is first
 
 
-def test_large_topics_are_kept_by_name_and_by_id_too() -> None:
+def test_large_responses_are_also_cached_by_topic_name_and_id() -> None:
     node = with_topics("a", "b", partitions=MANY)
     for request, names in (
         (by_name("a"), {"a"}),
@@ -306,14 +306,14 @@ def test_large_topics_are_kept_by_name_and_by_id_too() -> None:
         assert set(codes(ask(request, node, 12))) == names
 
 
-def test_a_small_answer_is_not_kept_nor_one_about_topics_that_are_not_there() -> None:
+def test_small_responses_and_those_with_unknown_topics_are_not_cached() -> None:
     node = with_topics("a", partitions=MANY)
     node.apply(CreateTopic(topic_id=NOBODY, name="small", partitions=[NewPartition(assigned=[1])]))
     assert type(outcome(by_name("small"), node)) is MetadataResponse
     assert type(outcome(by_name("a", "none", allow_auto_topic_creation=False), node)) is MetadataResponse
 
 
-def test_what_depends_on_the_client_is_right_in_answers_that_are_kept() -> None:
+def test_cached_responses_have_the_right_client_specific_fields() -> None:
     node = with_topics("a", partitions=MANY)
     for port in (1000, 2000):
         for wants in (True, False):
@@ -323,14 +323,14 @@ def test_what_depends_on_the_client_is_right_in_answers_that_are_kept() -> None:
             assert response.topics[0].topic_authorized_operations == (3576 if wants else NO_OPERATIONS)
 
 
-def test_errors_in_a_large_answer_are_there_to_be_counted_each_time() -> None:
+def test_a_large_response_with_errors_stays_decoded_so_they_can_be_counted() -> None:
     node = with_topics("a", partitions=MANY)
     del node.image.nodes[1]
     [topic] = outcome(MetadataRequest(topics=None), node).topics
     assert topic.partitions[0].error_code == ErrorCode.LEADER_NOT_AVAILABLE
 
 
-def test_of_many_kinds_of_answers_not_all_are_kept() -> None:
+def test_the_number_of_cached_responses_is_limited() -> None:
     node = with_topics("a", partitions=MANY)
     everything = MetadataRequest(topics=None)
     first = outcome(everything, node)

@@ -1,4 +1,4 @@
-"""UnregisterBroker and RemoveRaftVoter: the codes of what isn't done, those of Kafka 4.4 where it has them."""
+"""UnregisterBroker and RemoveRaftVoter: error codes, which match Kafka 4.4 where it has an equivalent."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 
 def asked(folder: Path, request: Any) -> tuple[int, str]:
-    """What a node that is alone answers."""
+    """The error code and message from a single node."""
 
     async def scenario() -> tuple[int, str]:
         async with running_node(folder) as node, await Wire.to(node) as wire:
@@ -28,7 +28,7 @@ def asked(folder: Path, request: Any) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("broker_id", [77, -1])
-def test_an_unknown_broker_isnt_registered(tmp_path: Path, broker_id: int) -> None:
+def test_an_unknown_broker_cannot_be_removed(tmp_path: Path, broker_id: int) -> None:
     code, message = asked(tmp_path, UnregisterBrokerRequest(broker_id=broker_id))
     assert (code, message) == (
         ErrorCode.BROKER_ID_NOT_REGISTERED,
@@ -36,7 +36,7 @@ def test_an_unknown_broker_isnt_registered(tmp_path: Path, broker_id: int) -> No
     )
 
 
-def test_the_last_node_stays(tmp_path: Path) -> None:
+def test_the_last_node_cannot_be_removed(tmp_path: Path) -> None:
     code, message = asked(tmp_path, UnregisterBrokerRequest(broker_id=1))
     assert (code, message) == (
         ErrorCode.POLICY_VIOLATION,
@@ -62,7 +62,7 @@ def test_the_last_node_stays(tmp_path: Path) -> None:
     ],
     ids=["unknown", "another directory", "the last", "another cluster"],
 )
-def test_a_voter_that_cant_be_removed_isnt(
+def test_an_invalid_voter_removal_is_rejected(
     tmp_path: Path, request_: RemoveRaftVoterRequest, code: ErrorCode, told: str
 ) -> None:
     answer = asked(tmp_path, request_)

@@ -1,4 +1,4 @@
-"""OffsetCommit as it goes over the wire."""
+"""OffsetCommit over the wire."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LIMIT = 10
 
 
 @pytest.mark.parametrize(("version", "code"), [(8, ErrorCode.ILLEGAL_GENERATION), (9, ErrorCode.GROUP_ID_NOT_FOUND)])
-def test_a_generation_of_a_group_that_there_is_not_is_refused(tmp_path: Path, version: int, code: int) -> None:
+def test_a_commit_with_a_generation_for_an_unknown_group_is_rejected(tmp_path: Path, version: int, code: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -28,7 +28,7 @@ def test_a_generation_of_a_group_that_there_is_not_is_refused(tmp_path: Path, ve
 
 
 @pytest.mark.parametrize("metadata", ["x" * LIMIT, "\u00fc" * LIMIT, "\U0001f600" * (LIMIT // 2), "", None])
-def test_metadata_up_to_its_limit_comes_back(tmp_path: Path, metadata: str | None) -> None:
+def test_metadata_within_the_limit_is_stored(tmp_path: Path, metadata: str | None) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, offset_metadata_max_bytes=LIMIT) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -56,7 +56,7 @@ def test_metadata_beyond_its_limit_is_refused(tmp_path: Path, metadata: str) -> 
 
 
 @pytest.mark.parametrize(("topic", "partition"), [("none", 0), ("", 0), ("t", 1), ("t", -1)])
-def test_what_there_is_not_is_unknown(tmp_path: Path, topic: str, partition: int) -> None:
+def test_unknown_topics_and_partitions_are_rejected(tmp_path: Path, topic: str, partition: int) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)
@@ -68,7 +68,7 @@ def test_what_there_is_not_is_unknown(tmp_path: Path, topic: str, partition: int
     asyncio.run(scenario())
 
 
-def test_an_offset_can_be_kept_for_ever(tmp_path: Path) -> None:
+def test_an_offset_can_be_kept_forever(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await make_coordinator(wire)

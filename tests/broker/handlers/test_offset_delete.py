@@ -1,4 +1,4 @@
-"""OffsetDelete as it goes over the wire."""
+"""OffsetDelete over the wire."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def run(folder: Path, scenario: Any) -> None:
     asyncio.run(main())
 
 
-def test_offsets_go_and_stay_away_after_a_restart(tmp_path: Path) -> None:
+def test_deleted_offsets_stay_deleted_after_a_restart(tmp_path: Path) -> None:
     async def scenario(wire: Wire) -> None:
         for partition in (0, 1):
             assert await commit(wire, "g", 5, partition=partition) == 0
@@ -69,8 +69,8 @@ def test_offsets_go_and_stay_away_after_a_restart(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("suffix", [b"", b"\0\0\0\1 cut", b"\xff"])
-def test_topics_that_members_read_keep_their_offsets(tmp_path: Path, suffix: bytes) -> None:
-    """Whatever follows the fields that every version of a subscription has."""
+def test_offsets_of_subscribed_topics_cannot_be_deleted(tmp_path: Path, suffix: bytes) -> None:
+    """Bytes after the fields that all subscription versions share are ignored."""
 
     async def scenario(wire: Wire) -> None:
         member = await stable_member(wire, "g", metadata=b"\0\3" + subscription("t")[2:] + suffix)
@@ -91,7 +91,7 @@ def test_topics_that_members_read_keep_their_offsets(tmp_path: Path, suffix: byt
     run(tmp_path, scenario)
 
 
-def test_members_that_say_nothing_that_is_understood_keep_all_offsets(tmp_path: Path) -> None:
+def test_an_unreadable_subscription_protects_all_offsets(tmp_path: Path) -> None:
     async def scenario(wire: Wire) -> None:
         await stable_member(wire, "g", metadata=b"junk")
         assert await delete(wire, "g", ("t", [0]), ("none", [0])) == {
@@ -104,7 +104,7 @@ def test_members_that_say_nothing_that_is_understood_keep_all_offsets(tmp_path: 
     run(tmp_path, scenario)
 
 
-def test_a_group_that_members_are_about_to_join_is_still_empty(tmp_path: Path) -> None:
+def test_a_group_with_only_pending_members_counts_as_empty(tmp_path: Path) -> None:
     async def scenario(wire: Wire) -> None:
         assert await commit(wire, "g", 5) == 0
         assert (await wire.ask(join_request("g"), 9)).error_code == ErrorCode.MEMBER_ID_REQUIRED
@@ -114,7 +114,7 @@ def test_a_group_that_members_are_about_to_join_is_still_empty(tmp_path: Path) -
 
 
 @pytest.mark.parametrize(("group", "code"), [("none", ErrorCode.GROUP_ID_NOT_FOUND), ("", ErrorCode.INVALID_GROUP_ID)])
-def test_a_group_that_there_is_not_is_told_so(tmp_path: Path, group: str, code: int) -> None:
+def test_an_unknown_or_invalid_group_is_rejected(tmp_path: Path, group: str, code: int) -> None:
     async def scenario(wire: Wire) -> None:
         assert await delete(wire, group, ("t", [0])) == code
 

@@ -44,11 +44,11 @@ def ask(
 
 
 @pytest.mark.parametrize("version", ALL_VERSIONS)
-def test_an_epoch_ends_where_the_partition_says(node: FakeNode, version: int) -> None:
+def test_the_end_offset_of_an_epoch_is_returned(node: FakeNode, version: int) -> None:
     assert ask(node, (0, -1, 0), (0, 3, 1), (0, 3, 3), version=version) == [(0, 0, 0, 5), (0, 0, 0, 5), (0, 0, 3, 9)]
 
 
-def test_an_epoch_that_nobody_knows_has_no_end(node: FakeNode) -> None:
+def test_an_unknown_epoch_has_no_end_offset(node: FakeNode) -> None:
     assert ask(node, (0, -1, 9), (0, -1, -1)) == [(0, 0, -1, -1), (0, 0, -1, -1)]
 
 
@@ -59,15 +59,15 @@ def test_current_epochs_are_checked(node: FakeNode) -> None:
     ]
 
 
-def test_partitions_that_are_not_there_or_led_elsewhere_have_their_errors(node: FakeNode) -> None:
+def test_unknown_partitions_and_those_led_elsewhere_get_errors(node: FakeNode) -> None:
     assert [part[1] for part in ask(node, (2, -1, 0), (-1, -1, 0), (1, -1, 0))] == [3, 3, 6]
     assert ask(node, (0, -1, 0), topic="none") == [(0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1)]
 
 
 @pytest.mark.parametrize("replica", [-3, -2, 0, 5])
-def test_replicas_are_told_the_same(node: FakeNode, replica: int) -> None:
+def test_replicas_get_the_same_response(node: FakeNode, replica: int) -> None:
     assert ask(node, (0, -1, 3), replica=replica) == [(0, 0, 3, 9)]
 
 
-def test_nothing_is_answered_for_nothing(node: FakeNode) -> None:
+def test_an_empty_request_gets_an_empty_response(node: FakeNode) -> None:
     assert answer(offset_for_leader_epoch, OffsetForLeaderEpochRequest(), node, 4).topics == []

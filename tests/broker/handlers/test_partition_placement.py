@@ -1,4 +1,4 @@
-"""Where partitions are, as clients are told."""
+"""The leader, replicas and in-sync replicas that clients see for a partition."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ def partition(*assigned: int, leader: int, members: tuple[int, ...]) -> Partitio
     return PartitionImage(assigned, 0, [], OpenSegment(1, leader, 0, 0, members), (1,) * len(members))
 
 
-def test_a_partition_is_on_its_assigned_nodes_and_in_sync_on_the_members_of_its_open_segment() -> None:
+def test_replicas_are_the_assigned_nodes_and_the_isr_is_the_open_segments_members() -> None:
     placement = Placements(image_of(1, 2, 3)).of(partition(1, 2, 3, leader=2, members=(2, 3)))
     assert placement == (ErrorCode.NONE, 2, [1, 2, 3], [2, 3], [])
 
 
-def test_a_partition_whose_leader_is_not_there_has_none() -> None:
+def test_a_partition_on_a_missing_node_has_no_leader() -> None:
     placement = Placements(image_of(1)).of(partition(1, 2, leader=2, members=(1, 2)))
     assert placement == (ErrorCode.LEADER_NOT_AVAILABLE, -1, [1, 2], [1, 2], [2])
 
 
-def test_a_node_whose_session_has_ended_is_not_there() -> None:
+def test_a_node_whose_session_has_ended_is_offline() -> None:
     image = image_of(1, 2)
     image.nodes[2].is_live = False
     assert Placements(image).of(partition(2, leader=2, members=(2,))).leader_id == -1

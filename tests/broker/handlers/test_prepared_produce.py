@@ -1,4 +1,4 @@
-"""Produce to topics that ask for more than a look at a batch's header: a codec of their own, keys, timestamps."""
+"""Produce to topics that must unpack each batch, to recompress it or to check its keys and timestamps."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Scenario = Callable[[Node, Wire], Coroutine[Any, Any, None]]
 
 
 def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
-    """Run a scenario on a node whose clock stands at NOW_MS."""
+    """Run a scenario on a node whose clock is stopped at NOW_MS."""
 
     async def run() -> None:
         async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
@@ -76,7 +76,7 @@ async def configure(node: Node, topic: str, **configs: str | None) -> None:
 
 @pytest.fixture
 def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
-    """While it isn't set, no batch comes out of preparation."""
+    """Preparing a batch blocks until this event is set."""
     gate = threading.Event()
     work = append_queue.prepared
 
@@ -89,7 +89,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 
 
 @pytest.mark.parametrize("target", ["gzip", "snappy", "lz4", "zstd", "uncompressed"])
-def test_a_topics_codec_takes_the_place_of_the_producers(tmp_path: Path, target: str) -> None:
+def test_batches_are_recompressed_with_the_topics_codec(tmp_path: Path, target: str) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type=target)
         sent = [keyed(b"a", None, b"c", codec=codec) for codec in Codec]
@@ -108,7 +108,7 @@ def test_a_topics_codec_takes_the_place_of_the_producers(tmp_path: Path, target:
     on_a_node(tmp_path, scenario)
 
 
-def test_a_batch_in_the_topics_codec_is_stored_as_it_came(tmp_path: Path) -> None:
+def test_a_batch_in_the_topics_codec_is_stored_unchanged(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="lz4")
         sent = keyed(b"a", codec=Codec.LZ4)
@@ -119,7 +119,7 @@ def test_a_batch_in_the_topics_codec_is_stored_as_it_came(tmp_path: Path) -> Non
     on_a_node(tmp_path, scenario)
 
 
-def test_the_nodes_codec_holds_for_topics_without_one(tmp_path: Path) -> None:
+def test_the_nodes_codec_applies_to_topics_without_one(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t")
         await create_topic(wire, "own", compression_type="producer")
@@ -146,7 +146,7 @@ def test_log_append_time_stamps_recompressed_batches(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_a_repeated_batch_of_an_idempotent_producer_is_known_in_another_codec(tmp_path: Path) -> None:
+def test_an_idempotent_retry_is_recognised_in_another_codec(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
         first, second = Producer(77, 0, 0), Producer(77, 0, 2)
@@ -165,8 +165,8 @@ def test_a_repeated_batch_of_an_idempotent_producer_is_known_in_another_codec(tm
     on_a_node(tmp_path, scenario)
 
 
-def test_batches_in_flight_keep_their_order_whatever_each_needs(tmp_path: Path) -> None:
-    """Large ones take longer to compress than the small ones behind them, some are in the right codec already."""
+def test_batches_in_flight_stay_in_order_during_recompression(tmp_path: Path) -> None:
+    """Large batches take longer to compress than the small ones after them, and some need no recompression."""
 
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
@@ -200,7 +200,9 @@ def test_the_loop_serves_others_while_a_batch_is_recompressed(tmp_path: Path, ga
     on_a_node(tmp_path, scenario)
 
 
-def test_a_batch_whose_segment_is_sealed_meanwhile_goes_to_the_next(tmp_path: Path, gate: threading.Event) -> None:
+def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompression(
+    tmp_path: Path, gate: threading.Event
+) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
         partition = node.led.find("t", 0, -1)
@@ -216,7 +218,7 @@ def test_a_batch_whose_segment_is_sealed_meanwhile_goes_to_the_next(tmp_path: Pa
     on_a_node(tmp_path, scenario)
 
 
-def test_a_topic_that_is_deleted_meanwhile_is_answered_so(tmp_path: Path, gate: threading.Event) -> None:
+def test_a_topic_deleted_during_recompression_is_reported_as_unknown(tmp_path: Path, gate: threading.Event) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         topic_id = await create_topic(wire, "t", compression_type="gzip")
         wire.send(produce("t", keyed(b"a")), VERSION)
@@ -229,7 +231,7 @@ def test_a_topic_that_is_deleted_meanwhile_is_answered_so(tmp_path: Path, gate: 
     on_a_node(tmp_path, scenario)
 
 
-def test_a_producer_that_waits_for_no_answer_is_held_back_and_its_batches_are_stored(tmp_path: Path) -> None:
+def test_acks_0_batches_are_stored_before_a_later_request(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
         for number in range(20):
@@ -239,9 +241,7 @@ def test_a_producer_that_waits_for_no_answer_is_held_back_and_its_batches_are_st
     on_a_node(tmp_path, scenario)
 
 
-def test_a_request_in_time_trouble_is_answered_while_its_batch_is_in_work(
-    tmp_path: Path, gate: threading.Event
-) -> None:
+def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threading.Event) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
         started = time.monotonic()
@@ -255,7 +255,7 @@ def test_a_request_in_time_trouble_is_answered_while_its_batch_is_in_work(
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD])
-def test_what_cannot_be_unpacked_is_refused_for_good(tmp_path: Path, codec: Codec) -> None:
+def test_a_batch_that_cannot_be_decompressed_is_an_invalid_record(tmp_path: Path, codec: Codec) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="uncompressed")
         batch = bytearray(encode_batch([Record(0, NOW_MS, None, b"not compressed")]))
@@ -268,7 +268,7 @@ def test_what_cannot_be_unpacked_is_refused_for_good(tmp_path: Path, codec: Code
     on_a_node(tmp_path, scenario)
 
 
-def test_the_size_limit_holds_for_what_is_stored_too(tmp_path: Path) -> None:
+def test_the_size_limit_also_applies_after_recompression(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="uncompressed", max_message_bytes="300")
         batch = keyed(*[b"k"] * 5, codec=Codec.GZIP)
@@ -281,7 +281,7 @@ def test_the_size_limit_holds_for_what_is_stored_too(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("version", VERSIONS_WITH_NAMES)
 def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, version: int) -> None:
-    """Error 87, and from version 8 on the places of the records."""
+    """The error is INVALID_RECORD. From version 8, the response also has the indexes of the records."""
 
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", cleanup_policy="compact")
@@ -298,9 +298,7 @@ def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, 
 
 @pytest.mark.parametrize("codec", list(Codec))
 @pytest.mark.parametrize("policy", ["compact", "compact,delete"])
-def test_keys_are_asked_for_in_every_codec_and_with_every_policy_that_compacts(
-    tmp_path: Path, policy: str, codec: Codec
-) -> None:
+def test_keys_are_required_with_every_codec_and_compacting_policy(tmp_path: Path, policy: str, codec: Codec) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", cleanup_policy=policy)
         refused = await put(wire, "t", keyed(b"k", None, codec=codec))
@@ -312,7 +310,7 @@ def test_keys_are_asked_for_in_every_codec_and_with_every_policy_that_compacts(
     on_a_node(tmp_path, scenario)
 
 
-def test_keys_are_asked_for_from_the_moment_at_which_a_topic_becomes_compacted(tmp_path: Path) -> None:
+def test_keys_are_required_as_soon_as_a_topic_becomes_compacted(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t")
         assert (await put(wire, "t", keyed(None))).error_code == 0
@@ -324,7 +322,7 @@ def test_keys_are_asked_for_from_the_moment_at_which_a_topic_becomes_compacted(t
     on_a_node(tmp_path, scenario)
 
 
-def test_a_refused_batch_leaves_its_sequence_number_to_the_next(tmp_path: Path) -> None:
+def test_a_rejected_batch_does_not_use_up_its_sequence_number(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", cleanup_policy="compact")
         assert (await put(wire, "t", keyed(b"a", producer=Producer(5, 0, 0)))).base_offset == 0
@@ -333,12 +331,12 @@ def test_a_refused_batch_leaves_its_sequence_number_to_the_next(tmp_path: Path) 
         assert (await put(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
         assert (await put(wire, "t", keyed(b"b", producer=Producer(5, 0, 1)))).base_offset == 1
         keyless = await put(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
-        assert keyless.error_code == ErrorCode.INVALID_RECORD, "records come before sequence numbers"
+        assert keyless.error_code == ErrorCode.INVALID_RECORD, "records are checked before sequence numbers"
 
     on_a_node(tmp_path, scenario)
 
 
-def test_without_an_answer_a_refused_batch_closes_the_connection(tmp_path: Path) -> None:
+def test_a_rejected_acks_0_batch_closes_the_connection(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", cleanup_policy="compact")
         wire.send(produce("t", keyed(None), acks=0), VERSION)
@@ -385,11 +383,11 @@ def test_each_partition_of_a_request_has_its_own_answer(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", [7, 8, 12])
-def test_records_with_timestamps_out_of_range_are_named(tmp_path: Path, version: int) -> None:
+def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, version: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", message_timestamp_after_max_ms="1000")
         late = keyed(b"a", b"b", b"c", timestamps=[NOW_MS, NOW_MS + 1001, NOW_MS + 1002])
-        for _ in range(3):  # as the first request, and as one that is like those before it
+        for _ in range(3):  # first as a new request, then as a repeated one
             part = await put(wire, "t", late, version)
             assert (part.error_code, part.log_start_offset) == (ErrorCode.INVALID_TIMESTAMP, 0)
             places = [error.batch_index for error in part.record_errors]
@@ -401,7 +399,7 @@ def test_records_with_timestamps_out_of_range_are_named(tmp_path: Path, version:
     on_a_node(tmp_path, scenario)
 
 
-def test_timestamps_and_keys_are_named_together(tmp_path: Path) -> None:
+def test_bad_timestamps_and_missing_keys_are_listed_together(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", cleanup_policy="compact", message_timestamp_before_max_ms="1000")
         part = await put(wire, "t", keyed(b"a", None, timestamps=[5, NOW_MS]))
@@ -411,7 +409,7 @@ def test_timestamps_and_keys_are_named_together(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_clients_do_not_produce_to_the_topics_of_the_broker(tmp_path: Path) -> None:
+def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await wire.ask(FindCoordinatorRequest(key="g"), 3)
         for batch in (keyed(b"k"), b"nonsense"):
@@ -421,6 +419,6 @@ def test_clients_do_not_produce_to_the_topics_of_the_broker(tmp_path: Path) -> N
         change = NamedValue(name="log.retention.ms", value="1000")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=[change]))
         part = await put(wire, "__consumer_offsets", keyed(b"k"))
-        assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION, "and that stays so when settings change"
+        assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION, "also after a config change"
 
     on_a_node(tmp_path, scenario, offsets_topic_num_partitions=2)

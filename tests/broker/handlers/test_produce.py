@@ -1,4 +1,4 @@
-"""Produce over the wire: where batches go, and what is answered for those that go nowhere."""
+"""Produce over the wire: how batches are stored, and the errors for those that are rejected."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Scenario = Callable[[Node, Wire], Coroutine[Any, Any, None]]
 
 
 def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
-    """Run a scenario on a node whose clock stands at NOW_MS, with a topic ``t`` of three partitions."""
+    """Run a scenario on a node whose clock is stopped at NOW_MS, with a topic ``t`` of three partitions."""
 
     async def run() -> None:
         async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
@@ -53,7 +53,7 @@ def by_id(topic_id: bytes, batch: bytes, partition: int = 0) -> ProduceRequest:
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_batches_get_the_offsets_after_each_other(tmp_path: Path, acks: int) -> None:
+def test_batches_get_consecutive_offsets(tmp_path: Path, acks: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         for expected in (0, 3, 6):
             part = await ask(wire, batch_of(b"a", b"b", b"c"), acks=acks)
@@ -78,7 +78,7 @@ def test_every_version_appends(tmp_path: Path, version: int) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_what_is_stored_is_what_came_but_for_offset_and_epoch(tmp_path: Path) -> None:
+def test_a_batch_is_stored_unchanged_except_for_its_offset_and_epoch(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         sent = [
             encode_batch([Record(0, NOW_MS, b"key", b"x" * 1000, (("h", b"1"), ("n", None)))], codec=codec)
@@ -93,7 +93,7 @@ def test_what_is_stored_is_what_came_but_for_offset_and_epoch(tmp_path: Path) ->
     on_a_node(tmp_path, scenario)
 
 
-def test_a_topic_can_be_written_as_soon_as_it_is_made(tmp_path: Path) -> None:
+def test_a_topic_is_writable_as_soon_as_it_is_created(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         async with await Wire.to(node) as other:
             for number in range(20):
@@ -137,7 +137,7 @@ def test_each_partition_has_its_own_answer(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_of_two_batches_for_one_partition_the_last_is_taken(tmp_path: Path) -> None:
+def test_the_last_batch_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         request = produce("t", batch_of(b"first"))
         request.topic_data += produce("t", batch_of(b"second")).topic_data
@@ -155,7 +155,7 @@ def test_an_empty_request_gets_an_empty_answer(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_an_unknown_topic_id_is_told_from_an_unknown_partition(tmp_path: Path) -> None:
+def test_an_unknown_topic_id_and_an_unknown_partition_get_different_errors(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         known = node.image.topics_by_name["t"].id
         for request, error in (
@@ -168,7 +168,7 @@ def test_an_unknown_topic_id_is_told_from_an_unknown_partition(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("acks", [2, -2, 32767])
-def test_acks_that_mean_nothing_are_refused_for_all_partitions(tmp_path: Path, acks: int) -> None:
+def test_invalid_acks_are_rejected(tmp_path: Path, acks: int) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         part = await ask(wire, batch_of(b"x"), acks=acks)
         assert (part.error_code, part.base_offset) == (ErrorCode.INVALID_REQUIRED_ACKS, -1)
@@ -201,7 +201,7 @@ def changed(place: int, value: int) -> bytes:
     ],
     ids=["null", "two", "changed", "of magic 5", "cut off", "control", "transactional", "empty"],
 )
-def test_what_is_no_good_batch_is_refused_and_nothing_is_stored(
+def test_an_invalid_batch_is_rejected_and_nothing_is_stored(
     tmp_path: Path, batch: bytes | None, error: ErrorCode
 ) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
@@ -216,7 +216,7 @@ def test_what_is_no_good_batch_is_refused_and_nothing_is_stored(
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])
 def test_a_batch_above_the_topics_limit_is_refused_and_nothing_is_stored(tmp_path: Path, codec: Codec) -> None:
-    """``max.message.bytes`` is about the batch as it was sent."""
+    """``max.message.bytes`` applies to the batch as it was sent."""
 
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "small", max_message_bytes=str(50 << 10))
@@ -231,7 +231,7 @@ def test_a_batch_above_the_topics_limit_is_refused_and_nothing_is_stored(tmp_pat
     on_a_node(tmp_path, scenario)
 
 
-def test_zstd_is_refused_in_versions_that_didnt_know_it(tmp_path: Path) -> None:
+def test_zstd_is_rejected_before_version_7(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         batch = batch_of(b"x", codec=Codec.ZSTD)
         assert (await ask(wire, batch, version=6)).error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
@@ -259,7 +259,7 @@ def test_timestamps_outside_of_the_topics_limits_are_refused(tmp_path: Path) -> 
     on_a_node(tmp_path, scenario)
 
 
-def test_log_append_time_stamps_batches_and_is_answered(tmp_path: Path) -> None:
+def test_log_append_time_is_stored_and_returned(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "stamped", message_timestamp_type="LogAppendTime")
         part = await ask(wire, at(1), "stamped")
@@ -272,7 +272,7 @@ def test_log_append_time_stamps_batches_and_is_answered(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_the_log_start_is_answered_along(tmp_path: Path) -> None:
+def test_the_response_has_the_log_start_offset(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         for _ in range(3):
             await ask(wire, batch_of(b"x"))
@@ -283,7 +283,7 @@ def test_the_log_start_is_answered_along(tmp_path: Path) -> None:
     on_a_node(tmp_path, scenario)
 
 
-def test_a_setting_that_changes_holds_for_the_next_batch(tmp_path: Path) -> None:
+def test_a_config_change_applies_to_the_next_batch(tmp_path: Path) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         assert (await ask(wire, batch_of(bytes(1000)))).error_code == 0
         limit = NamedValue(name="max.message.bytes", value="500")

@@ -1,4 +1,4 @@
-"""A produce request that begins like the one before is answered as if it had been decoded, whatever it holds."""
+"""A Produce request with the same prefix as the previous one gets the same result as if it were fully decoded."""
 
 import asyncio
 import struct
@@ -18,11 +18,11 @@ INNER = batch_of(b"inner")
 
 
 def start(version: int) -> bytes:
-    """A request up to its batch's size."""
+    """The bytes of a request, up to the size of its batch."""
     header = RequestHeader(api_key=PRODUCE, api_version=version, correlation_id=1, client_id="c")
     encoded = codec(RequestHeader, request_header_version(PRODUCE, version)).encode(header)
     encoded += codec(ProduceRequest, version).encode(produce("t", b""))
-    return encoded[:-4]  # four bytes of size, or one and no tagged fields three times
+    return encoded[:-4]  # a four-byte size, or a one-byte size and three empty sets of tagged fields
 
 
 def framed(body: bytes) -> bytes:
@@ -36,8 +36,8 @@ async def error_code(wire: Wire, body: bytes, version: int) -> int:
     return code
 
 
-def test_bytes_behind_a_request_move_no_later_batch(tmp_path: Path) -> None:
-    """The first request has four bytes too many, so that its size could be taken for the four that follow it."""
+def test_trailing_bytes_do_not_shift_the_batch_of_the_next_request(tmp_path: Path) -> None:
+    """The first request has four extra bytes, so the four bytes after its batch size could be mistaken for it."""
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
@@ -53,26 +53,26 @@ def test_bytes_behind_a_request_move_no_later_batch(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", [9, 12])
-def test_tagged_fields_behind_a_batch_move_no_later_batch(version: int, tmp_path: Path) -> None:
-    """The first request ends in three zeros as nearly all do, but the first of them is a tagged field's."""
+def test_tagged_fields_do_not_shift_the_batch_of_the_next_request(version: int, tmp_path: Path) -> None:
+    """The first request ends in the usual three zeros, but the first zero belongs to a tagged field."""
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
-            ones = bytes([70])  # a compact size of 69 bytes, wherever one is read
+            ones = bytes([70])  # a compact size of 69 bytes, wherever it is read
             first = start(version) + ones * 70 + b"\x01\x07\x01\0\0\0"
             assert await error_code(wire, first, version) != 0
             second = start(version) + ones * 3 + bytes([len(INNER) + 1]) + INNER + bytes(3)
             wire.writer.write(framed(second))
-            await wire.reader.read(1)  # an answer, or the end
+            await wire.reader.read(1)  # a response, or EOF
             assert node.led.by_name["t"][0].log_end_offset == 0
 
     asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("version", [7, 8, 9, 12])
-def test_a_batch_of_any_size_is_appended_after_one_of_another(version: int, tmp_path: Path) -> None:
-    """A compact size takes one byte, two or three; the bytes before it stay the same."""
+def test_repeated_requests_can_have_batches_of_any_size(version: int, tmp_path: Path) -> None:
+    """A compact size takes one to three bytes. The bytes before it stay the same."""
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:

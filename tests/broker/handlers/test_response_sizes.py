@@ -1,4 +1,4 @@
-"""Requests that ask for the same large thing again and again: their answers have a limit, and hold nobody up."""
+"""Requests that ask for the same large item many times: responses are limited and don't block other clients."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ SUBSCRIPTION = b"s" * 100_000
 
 
 class Asked(NamedTuple):
-    """What is repeated, and how an answer shows that it was made."""
+    """The request to repeat, and the response field that holds its result."""
 
     api: str
     version: int
@@ -97,7 +97,9 @@ async def join(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("asked", KINDS, ids=[kind.api for kind in KINDS])
-def test_an_answer_ends_where_its_room_does(tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_items_beyond_the_response_limit_get_an_error(
+    tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(response_sizes, "MAX_ANSWER_STRUCTS", 500)
     monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
 
@@ -127,10 +129,10 @@ def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeypatch: 
     asyncio.run(scenario())
 
 
-def test_topics_that_a_metadata_request_would_make_are_counted_once(
+def test_a_metadata_request_checks_the_partition_total_only_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """For each topic anew, a request of a megabyte held the node up for minutes."""
+    """Checking it for each topic would let a 1 MB request block the node for minutes."""
     counted: list[int] = []
 
     def counting(topics: Any, settings: Any) -> None:

@@ -1,4 +1,4 @@
-"""SyncGroup as it goes over the wire."""
+"""SyncGroup over the wire."""
 
 from __future__ import annotations
 

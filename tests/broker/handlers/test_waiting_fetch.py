@@ -1,4 +1,4 @@
-"""Fetches that wait: for how much, for how long, and what wakes them."""
+"""Waiting fetches: min_bytes, max_wait_ms, and what wakes them."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def from_all(offset: int, **how: Any) -> FetchRequest:
     return FetchRequest(topics=[FetchTopic(topic="t", partitions=wanted)], **how)
 
 
-def test_it_is_answered_as_soon_as_one_of_its_partitions_has_something(tmp_path: Path) -> None:
+def test_a_fetch_returns_as_soon_as_one_of_its_partitions_has_records(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader):
             request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=1)
@@ -57,7 +57,7 @@ def test_it_is_answered_as_soon_as_one_of_its_partitions_has_something(tmp_path:
     asyncio.run(scenario())
 
 
-def test_it_waits_for_min_bytes_over_all_its_partitions(tmp_path: Path) -> None:
+def test_min_bytes_counts_across_all_partitions(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader):
             request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=3 * BATCH)
@@ -73,7 +73,7 @@ def test_it_waits_for_min_bytes_over_all_its_partitions(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_when_its_time_is_up_it_is_answered_with_what_there_is(tmp_path: Path) -> None:
+def test_a_fetch_returns_the_available_records_after_max_wait(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (_, writer, reader):
             await put(writer)
@@ -88,7 +88,7 @@ def test_when_its_time_is_up_it_is_answered_with_what_there_is(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("how", [{"max_wait_ms": 0, "min_bytes": MIB}, {"max_wait_ms": FOREVER_MS, "min_bytes": 0}])
-def test_without_a_time_or_an_amount_to_wait_for_it_is_answered_at_once(tmp_path: Path, how: dict[str, int]) -> None:
+def test_a_fetch_returns_at_once_if_max_wait_or_min_bytes_is_zero(tmp_path: Path, how: dict[str, int]) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (_, _, reader):
             assert found_in(only_partition(await reader.ask(fetch("t", 0, **how), 12))) == []
@@ -96,8 +96,8 @@ def test_without_a_time_or_an_amount_to_wait_for_it_is_answered_at_once(tmp_path
     asyncio.run(scenario())
 
 
-def test_a_limit_that_is_reached_is_enough_although_batches_dont_fill_it(tmp_path: Path) -> None:
-    """fetch.min.bytes may be as large as max.partition.fetch.bytes: Kafka's answer is then cut inside of a batch."""
+def test_reaching_a_size_limit_satisfies_min_bytes(tmp_path: Path) -> None:
+    """fetch.min.bytes may equal max.partition.fetch.bytes. Kafka then cuts its response in the middle of a batch."""
 
     async def scenario() -> None:
         async with a_node(tmp_path) as (_, writer, reader):
@@ -114,7 +114,7 @@ def test_a_limit_that_is_reached_is_enough_although_batches_dont_fill_it(tmp_pat
     asyncio.run(scenario())
 
 
-def test_a_sealed_segments_end_is_enough_for_those_who_read_from_it(tmp_path: Path) -> None:
+def test_a_fetch_does_not_wait_at_the_end_of_a_sealed_segment(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader):
             await put(writer)
@@ -126,7 +126,7 @@ def test_a_sealed_segments_end_is_enough_for_those_who_read_from_it(tmp_path: Pa
     asyncio.run(scenario())
 
 
-def test_a_deleted_topic_wakes_who_waits_for_it(tmp_path: Path) -> None:
+def test_deleting_a_topic_wakes_its_waiting_fetches(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader), await Wire.to(node) as by_id:
             named = fetch("t", 0, max_wait_ms=FOREVER_MS)
@@ -145,7 +145,7 @@ def test_a_deleted_topic_wakes_who_waits_for_it(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_one_that_names_a_partition_twice_is_woken_once(tmp_path: Path) -> None:
+def test_a_fetch_that_names_a_partition_twice_is_woken_once(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader):
             request = fetch("t", 0, max_wait_ms=FOREVER_MS)
@@ -162,7 +162,7 @@ def test_one_that_names_a_partition_twice_is_woken_once(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_many_waiting_at_one_end_all_get_the_same(tmp_path: Path) -> None:
+def test_one_append_wakes_all_waiting_fetches(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, _):
             readers = [await Wire.to(node) for _ in range(50)]
@@ -174,12 +174,12 @@ def test_many_waiting_at_one_end_all_get_the_same(tmp_path: Path) -> None:
                 assert len(found_in(only_partition(await reader.receive(fetch("t", 0), 12)))) == 1
                 reader.writer.close()
             partition = node.led.by_name["t"][0]
-            assert not partition._watchers, "nobody watches any more"
+            assert not partition._watchers, "no watchers are left"
 
     asyncio.run(scenario())
 
 
-def test_waiting_longer_than_the_clock_counts_is_bounded(tmp_path: Path) -> None:
+def test_the_largest_possible_max_wait_is_accepted(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, writer, reader):
             reader.send(fetch("t", 0, max_wait_ms=2**31 - 1), 12)

@@ -1,4 +1,4 @@
-"""Who should lead what after nodes have come or gone: even in the end, with few moves, and then nothing more."""
+"""Balancing leaders after nodes join or leave: it takes few moves, ends up even, and then stops."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SETTINGS = settings(Path("unused"))
 
 
 class Cluster(Applied):
-    """An image whose controller looks, and has its moves made at once."""
+    """An image whose controller checks the balance and applies its moves at once."""
 
     def __init__(self, *commands: object) -> None:
         super().__init__(*commands)
@@ -35,7 +35,7 @@ class Cluster(Applied):
         return moves
 
     def settle(self) -> int:
-        """Look until nothing moves in several looks; gives how many partitions have moved."""
+        """Check until nothing moves several times in a row. Return the number of moves."""
         moved, quiet = 0, 0
         for _ in range(100):
             count = len(self.look())
@@ -54,7 +54,7 @@ def test_nodes_that_join_get_their_share_of_idle_partitions_and_then_nothing_mov
     assert cluster.settle() == 0
     cluster.apply(register(2))
     cluster.apply(register(3))
-    assert cluster.look() == [], "they may be gone again at once"
+    assert cluster.look() == [], "new nodes may leave again at once"
     assert cluster.settle() == 8
     assert cluster.led == [4, 4, 4]
     for topic in cluster.image.topics.values():
@@ -73,7 +73,7 @@ def test_a_rolling_restart_moves_nothing() -> None:
     assert cluster.settle() == 0
 
 
-def test_a_node_that_was_drained_leads_again_when_that_has_ended() -> None:
+def test_a_node_gets_partitions_again_when_its_drain_ends() -> None:
     cluster = Cluster(register(1), register(2), create(1, 4, (2,)))
     drain = SetConfigs(
         resource_type=ResourceType.BROKER, name="1", configs=[NamedValue(name="node.draining", value="true")]
@@ -85,7 +85,7 @@ def test_a_node_that_was_drained_leads_again_when_that_has_ended() -> None:
     assert (cluster.settle(), cluster.led) == (2, [2, 2])
 
 
-def test_what_stays_on_its_node_neither_moves_nor_counts() -> None:
+def test_pinned_partitions_are_neither_moved_nor_counted() -> None:
     pinned = create(1, 5, walrus_rotation="off")
     compacted = create(2, 5, cleanup_policy="delete,compact")
     internal = create(3, 5)
@@ -96,7 +96,7 @@ def test_what_stays_on_its_node_neither_moves_nor_counts() -> None:
     assert cluster.settle() == 0
 
 
-def test_partitions_that_rotate_by_themselves_dont_keep_it_going() -> None:
+def test_rotation_does_not_trigger_rebalancing() -> None:
     cluster = Cluster(register(1), register(2), register(3), create(1, 9))
     cluster.settle()
     for _ in range(20):
@@ -104,7 +104,7 @@ def test_partitions_that_rotate_by_themselves_dont_keep_it_going() -> None:
         assert cluster.look() == []
 
 
-def test_a_node_that_refuses_gets_nothing_more_until_nodes_come_or_go() -> None:
+def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> None:
     cluster = Cluster(register(1), register(2), register(3), create(1, 6))
     cluster.look()
     moves = at_once(cluster.balance.look(cluster.image, SETTINGS))
@@ -117,7 +117,7 @@ def test_a_node_that_refuses_gets_nothing_more_until_nodes_come_or_go() -> None:
     assert cluster.led == [2, 2, 2]
 
 
-def test_many_partitions_move_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_partitions_move_in_several_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(balance, "MOVES_AT_ONCE", 7)
     cluster = Cluster(register(1), register(2), create(1, 100))
     cluster.look()
@@ -125,7 +125,7 @@ def test_many_partitions_move_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @given(st.lists(st.lists(st.integers(1, 5), min_size=1, max_size=12), max_size=12), st.sets(st.integers(1, 5)))
-def test_the_fewest_moves_make_any_cluster_even(topics: list[list[int]], nodes: set[int]) -> None:
+def test_any_cluster_is_balanced_with_the_fewest_moves(topics: list[list[int]], nodes: set[int]) -> None:
     named = [(topic_id(number), list(leaders)) for number, leaders in enumerate(topics)]
     before = Counter(leader for leaders in topics for leader in leaders)
     moves = at_once(evened(named, nodes))

@@ -1,4 +1,4 @@
-"""Commands of the metadata log: what is proposed is what is applied, and what can't be read stops the node."""
+"""Metadata commands: they decode to what was encoded, and unreadable bytes raise a clear error."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ EXAMPLES = (
 
 
 @pytest.mark.parametrize("command", EXAMPLES, ids=lambda command: type(command).__name__)
-def test_a_command_is_read_as_it_was_written(command: Any) -> None:
+def test_a_command_survives_a_round_trip(command: Any) -> None:
     assert decode_command(encode_command(command)) == command
 
 
@@ -79,7 +79,7 @@ def test_every_command_begins_with_its_number_and_version(kind: CommandType) -> 
     assert decode_command(payload) == kind.command()
 
 
-def test_numbers_and_classes_are_given_once_and_levels_never_fall() -> None:
+def test_numbers_and_classes_are_unique_and_levels_never_decrease() -> None:
     assert len({kind.number for kind in COMMAND_TYPES}) == len({kind.command for kind in COMMAND_TYPES})
     assert len({kind.number for kind in COMMAND_TYPES}) == len(COMMAND_TYPES)
     for kind in COMMAND_TYPES:
@@ -88,7 +88,7 @@ def test_numbers_and_classes_are_given_once_and_levels_never_fall() -> None:
 
 
 def test_the_bytes_of_a_command_never_change() -> None:
-    """The metadata log of an older version holds them."""
+    """Metadata logs written by older versions contain these bytes."""
     assert encode_command(EXAMPLES[3]).hex() == (
         "00060000"
         "000102030405060708090a0b0c0d0e0f"
@@ -102,12 +102,12 @@ def test_the_bytes_of_a_command_never_change() -> None:
     )  # fmt: skip
 
 
-def test_an_unknown_command_is_named_with_its_type() -> None:
+def test_the_error_for_an_unknown_command_names_its_type() -> None:
     with pytest.raises(UnreadableCommand, match="there is no metadata command of type 999 at feature level 1"):
         decode_command((999).to_bytes(2, "big") + b"\0\0")
 
 
-def test_an_unknown_version_is_named_with_its_command() -> None:
+def test_the_error_for_an_unknown_version_names_the_command() -> None:
     with pytest.raises(UnreadableCommand, match="no DeleteTopic of version 9"):
         decode_command(b"\0\4\0\x09" + ZERO_UUID)
 
@@ -130,7 +130,7 @@ def test_nothing_is_proposed_above_the_feature_level(monkeypatch: pytest.MonkeyP
 
 
 @given(st.sampled_from(EXAMPLES), st.data())
-def test_any_bytes_are_a_command_or_unreadable(command: Any, data: st.DataObject) -> None:
+def test_arbitrary_bytes_decode_or_raise_unreadable_command(command: Any, data: st.DataObject) -> None:
     payload = bytearray(encode_command(command))
     start = data.draw(st.integers(0, len(payload)))
     payload[start:] = data.draw(st.binary(max_size=len(payload)))
@@ -142,6 +142,6 @@ def test_any_bytes_are_a_command_or_unreadable(command: Any, data: st.DataObject
 
 
 @pytest.mark.parametrize("command", EXAMPLES, ids=lambda command: type(command).__name__)
-def test_bytes_behind_a_command_are_unreadable(command: Any) -> None:
+def test_trailing_bytes_make_a_command_unreadable(command: Any) -> None:
     with pytest.raises(UnreadableCommand, match="1 bytes too many"):
         decode_command(encode_command(command) + b"\0")

@@ -1,4 +1,4 @@
-"""Changes of configs: what each comes to, and what is refused with which of Kafka's codes."""
+"""Planning config changes: the resulting commands, and Kafka's error codes for invalid ones."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SET, DELETE, APPEND, SUBTRACT = Operation
 
 
 class Planning:
-    """Node 1, with topic ``t`` that has a retention.ms of its own."""
+    """Node 1, with a topic ``t`` that overrides retention.ms."""
 
     def __init__(self, **given: str) -> None:
         self.node = FakeNode()
@@ -27,7 +27,7 @@ class Planning:
         )
 
     def apply(self, command: SetConfigs) -> None:
-        """Let a command take effect, as a node does."""
+        """Apply a command as a node would."""
         self.node.apply(command)
         configs = self.node.image.node_configs
         self.settings.change(configs.get("", {}), configs.get("1", {}))
@@ -52,7 +52,7 @@ def test_configs_are_set_and_deleted_in_one_command() -> None:
 
 
 @pytest.mark.parametrize("name", ["segment.ms", "no.such.config"])
-def test_to_delete_what_stands_nowhere_is_nothing_to_do(name: str) -> None:
+def test_deleting_an_unset_config_does_nothing(name: str) -> None:
     assert Planning().changed(TOPIC, "t", (name, DELETE, None)) == {}
 
 
@@ -67,8 +67,8 @@ def test_a_replacement_deletes_what_it_doesnt_name() -> None:
 
 
 @pytest.mark.parametrize(("kind", "name"), [(TOPIC, "cleanup.policy"), (NODE, "log.cleanup.policy")])
-def test_words_are_appended_to_what_holds_and_subtracted_from_it_and_none_is_doubled(kind: int, name: str) -> None:
-    """The last word may go too: a topic without a policy keeps all."""
+def test_append_and_subtract_edit_the_current_list_without_duplicates(kind: int, name: str) -> None:
+    """The list may end up empty: a topic without a policy keeps all its records."""
     planning = Planning()
     resource = "t" if kind == TOPIC else "1"
     for operation, words, expected in (
@@ -86,7 +86,7 @@ def test_words_are_appended_to_what_holds_and_subtracted_from_it_and_none_is_dou
         planning.apply(command)
 
 
-def test_a_list_of_a_node_is_edited_from_what_holds_there() -> None:
+def test_appending_to_a_node_list_starts_from_its_current_value() -> None:
     planning = Planning(log_cleanup_policy="compact")
     assert planning.changed(NODE, "", ("log.cleanup.policy", APPEND, "delete")) == {
         "log.cleanup.policy": "compact,delete"
@@ -100,7 +100,7 @@ def test_a_list_of_a_node_is_edited_from_what_holds_there() -> None:
         {"log_cleaner_max_compaction_lag_ms": "40"},
     ],
 )
-def test_a_topics_configs_are_held_to_each_other_and_to_the_nodes(given: dict[str, str]) -> None:
+def test_topic_configs_are_validated_together_with_the_nodes_defaults(given: dict[str, str]) -> None:
     planning = Planning(**given)
     least, most = ("min.compaction.lag.ms", SET, "50"), ("max.compaction.lag.ms", SET, "40")
     assert planning.code(TOPIC, "t", least, most)[0] is ErrorCode.INVALID_CONFIG
@@ -109,7 +109,7 @@ def test_a_topics_configs_are_held_to_each_other_and_to_the_nodes(given: dict[st
         return
     planning.apply(planning.plan(TOPIC, "t", least))
     assert planning.code(TOPIC, "t", most)[0] is ErrorCode.INVALID_CONFIG
-    assert planning.changed(TOPIC, "t", most, whole=True), "what is replaced no longer counts"
+    assert planning.changed(TOPIC, "t", most, whole=True), "replaced values no longer count"
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_a_topics_configs_are_held_to_each_other_and_to_the_nodes(given: dict[st
         ("", ("retention.ms", SET, "5"), ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_a_change_of_a_topic_is_refused_with_kafkas_code_and_the_name(
+def test_an_invalid_topic_change_gets_kafkas_code_and_names_the_config(
     topic: str, change: tuple[str, int, str | None], code: ErrorCode
 ) -> None:
     got, message = Planning().code(TOPIC, topic, change)
@@ -152,13 +152,13 @@ def test_resources_without_configs_are_refused(kind: int) -> None:
 
 
 @pytest.mark.parametrize(("named", "stored"), [("1", "1"), ("01", "1"), ("", "")])
-def test_a_change_of_a_node_stands_under_its_id_and_one_of_all_nodes_under_no_name(named: str, stored: str) -> None:
+def test_node_changes_are_stored_by_id_and_cluster_changes_under_an_empty_name(named: str, stored: str) -> None:
     command = Planning().plan(NODE, named, ("log.retention.ms", SET, "600000"))
     assert (command.resource_type, command.name) == (NODE, stored)
 
 
 @pytest.mark.parametrize("name", sorted(name for name, setting in SETTINGS.items() if not setting.is_changeable))
-def test_what_is_read_only_cant_be_set_but_deleting_it_does_nothing(name: str) -> None:
+def test_a_read_only_setting_cannot_be_set_and_deleting_it_does_nothing(name: str) -> None:
     code, message = Planning().code(NODE, "1", (name, SET, "1"))
     assert code is ErrorCode.INVALID_REQUEST
     assert name in message
@@ -183,20 +183,20 @@ def test_what_is_read_only_cant_be_set_but_deleting_it_does_nothing(name: str) -
         ("abc", ("message.max.bytes", SET, "5"), ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_a_change_of_a_node_is_refused_with_kafkas_code(
+def test_an_invalid_node_change_gets_kafkas_code(
     node: str, change: tuple[str, int, str | None], code: ErrorCode
 ) -> None:
     assert Planning().code(NODE, node, change)[0] is code
 
 
-def test_a_flush_interval_beside_a_given_fsync_of_batch_is_refused_since_it_would_have_no_effect() -> None:
+def test_a_flush_interval_is_rejected_if_fsync_is_explicitly_batch() -> None:
     planning = Planning(fsync="batch")
     assert planning.code(NODE, "1", ("log.flush.interval.ms", SET, "5"))[0] is ErrorCode.INVALID_REQUEST
     assert planning.changed(NODE, "1", ("log.flush.interval.messages", SET, "1"))
     assert Planning().changed(NODE, "1", ("log.flush.interval.ms", SET, "5"))
 
 
-def test_one_request_changes_only_so_much() -> None:
+def test_the_number_of_changes_per_request_is_limited() -> None:
     change = Change("retention.ms", SET, "1")
     check_change_total([Alteration(TOPIC, "t", [change] * (MAX_RECORDS_PER_REQUEST - 1))])
     with pytest.raises(PolicyViolation):

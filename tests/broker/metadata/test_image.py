@@ -53,7 +53,7 @@ from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 
 def refused(applied: Applied, command: Any, error: type[KafkaError], match: str | None = None) -> None:
-    """Assert that the command is refused so, changes nothing but the applied index, and is told to nobody."""
+    """Assert that the command raises ``error``, changes only the applied index, and notifies no subscriber."""
     image = applied.image
     told: list[int] = []
 
@@ -72,7 +72,7 @@ def refused(applied: Applied, command: Any, error: type[KafkaError], match: str 
     image.unsubscribe(callback)
 
 
-def test_a_registration_gives_its_index_as_the_incarnation() -> None:
+def test_the_index_of_a_registration_is_its_incarnation() -> None:
     applied = Applied()
     assert applied.apply(register(1, rack="a")) == 1
     node = applied.image.nodes[1]
@@ -80,7 +80,7 @@ def test_a_registration_gives_its_index_as_the_incarnation() -> None:
     assert node.listeners == {"CLIENT": ("127.0.0.1", 9092)}
 
 
-def test_registering_again_ends_the_incarnation_before() -> None:
+def test_registering_again_ends_the_previous_incarnation() -> None:
     applied = Applied(register(1), create(1))
     assert applied.apply(register(1)) == 3
     stale = roll(applied.image, leader_incarnation=1)
@@ -101,7 +101,7 @@ def test_a_new_topic_has_open_segments_led_by_the_first_assigned_node() -> None:
     assert (image.partition_count, image.led_counts) == (2, {2: 2})
 
 
-def test_a_new_partition_may_open_on_those_of_its_nodes_that_live() -> None:
+def test_a_new_partition_can_open_on_a_subset_of_its_assigned_nodes() -> None:
     applied = Applied(*(register(node) for node in (1, 2, 3)))
     command = create(1, assigned=(1, 2, 3))
     command.partitions[0].members = [3, 2]
@@ -126,7 +126,7 @@ def test_a_name_or_an_id_that_is_taken_is_refused() -> None:
 @pytest.mark.parametrize(
     ("assigned", "match"), [((), "at least one"), ((1, 1), "each once"), ((1, 9), r"registered: \[9\]")]
 )
-def test_a_placement_that_isnt_possible_is_refused(assigned: tuple[int, ...], match: str) -> None:
+def test_an_impossible_placement_is_rejected(assigned: tuple[int, ...], match: str) -> None:
     refused(Applied(register(1)), create(1, assigned=assigned), InvalidReplicaAssignment, match)
 
 
@@ -158,7 +158,7 @@ def test_partitions_are_added_once_however_often_they_are_proposed() -> None:
     refused(applied, CreatePartitions(topic_id=topic_id(9)), UnknownTopicId)
 
 
-def test_a_rollover_seals_with_exact_facts_and_opens_the_next() -> None:
+def test_a_rollover_seals_the_segment_with_its_exact_facts_and_opens_the_next() -> None:
     applied = Applied(register(1), create(1))
     rolled = applied.apply(roll(applied.image, entries=107))
     partition = applied.image.topics[topic_id(1)].partitions[0]
@@ -171,7 +171,7 @@ def test_a_rollover_seals_with_exact_facts_and_opens_the_next() -> None:
     assert applied.image.sealed_segment_count == 1
 
 
-def test_a_compaction_changes_the_facts_that_it_may_once() -> None:
+def test_a_compaction_updates_its_segment_only_once() -> None:
     applied = Applied(register(1), create(1))
     for _ in range(3):
         applied.apply(roll(applied.image))
@@ -188,7 +188,7 @@ def test_a_compaction_changes_the_facts_that_it_may_once() -> None:
     assert applied.image.sealed_segment_count == 3
 
 
-def test_a_segment_of_which_compaction_leaves_nothing_goes_and_the_rest_stays_a_chain() -> None:
+def test_a_segment_that_compaction_empties_is_removed_from_the_chain() -> None:
     applied = Applied(register(1), create(1))
     for _ in range(3):
         applied.apply(roll(applied.image))
@@ -206,7 +206,7 @@ def test_a_segment_of_which_compaction_leaves_nothing_goes_and_the_rest_stays_a_
 
 
 def test_the_same_rollover_proposed_by_many_writers_takes_effect_once() -> None:
-    """In the original each applied to whatever was open: 385 segments instead of 30, with counts of empty ones."""
+    """If each proposal applied to whichever segment was open, the duplicates would seal empty segments."""
     applied = Applied(register(1), create(1))
     command = roll(applied.image)
     applied.apply(command)
@@ -215,7 +215,7 @@ def test_the_same_rollover_proposed_by_many_writers_takes_effect_once() -> None:
     assert applied.image.sealed_segment_count == 1
 
 
-def test_an_empty_segment_isnt_kept_where_another_node_leads_on() -> None:
+def test_an_empty_segment_is_dropped_when_the_leader_changes() -> None:
     applied = Applied(register(1), register(2), create(1))
     partition = applied.image.topics[topic_id(1)].partitions[0]
     for leader in (2, 1, 2):
@@ -228,7 +228,7 @@ def test_an_empty_segment_isnt_kept_where_another_node_leads_on() -> None:
     applied.image.check()
 
 
-def test_a_rollover_by_another_than_the_leader_is_refused() -> None:
+def test_only_the_leader_can_roll_over() -> None:
     applied = Applied(register(1), register(2), create(1, assigned=(1, 2)))
     refused(applied, roll(applied.image, leader=2, leader_incarnation=2), StaleRollover)
 
@@ -239,7 +239,7 @@ def test_a_seal_that_doesnt_fit_the_chain_is_refused(values: dict[str, int]) -> 
     refused(applied, roll(applied.image, **values), InvalidRequest, "can't be sealed")
 
 
-def test_a_segment_that_would_end_below_the_logs_start_is_not_sealed() -> None:
+def test_a_segment_cannot_end_below_the_log_start() -> None:
     applied = Applied(register(1), create(1))
     applied.apply(MoveLogStart(topic_id=topic_id(1), partition=0, log_start_offset=10))
     refused(applied, roll(applied.image, end_offset=9), InvalidRequest, "can't end at offset 9: the log starts at 10")
@@ -256,7 +256,7 @@ def test_a_rollover_needs_known_nodes() -> None:
     refused(applied, roll(image, next_leader=2), InvalidReplicaAssignment, "the next leader 2 isn't one of")
 
 
-def test_a_rollover_of_what_isnt_there_is_refused() -> None:
+def test_a_rollover_of_an_unknown_partition_is_rejected() -> None:
     applied = Applied(register(1), create(1))
     command = roll(applied.image)
     command.partition = 1
@@ -287,8 +287,8 @@ def test_the_epoch_rises_with_a_new_leader_a_failover_or_a_recovery(reason: int,
     applied.image.check()
 
 
-def test_partitions_that_are_made_after_a_topic_was_deleted_begin_above_its_epochs() -> None:
-    """librdkafka's producers never believe the leader of a topic that is made again otherwise."""
+def test_new_partitions_start_above_the_epochs_of_deleted_topics() -> None:
+    """Otherwise librdkafka's producers never accept the leader of a recreated topic."""
     applied = Applied(register(1), register(2), create(1, assigned=(1, 2)))
     for leader in (2, 1, 2):
         before = applied.apply(roll(applied.image, next_leader=leader)).open.leader_epoch
@@ -305,7 +305,7 @@ def test_partitions_that_are_made_after_a_topic_was_deleted_begin_above_its_epoc
     applied.image.check()
 
 
-def test_an_open_segment_knows_the_incarnations_that_its_members_had() -> None:
+def test_an_open_segment_records_the_incarnations_of_its_members() -> None:
     applied = Applied(register(1), register(2), create(1, assigned=(1, 2)))
     partition = applied.image.topics[topic_id(1)].partitions[0]
     applied.apply(register(2))
@@ -314,7 +314,7 @@ def test_an_open_segment_knows_the_incarnations_that_its_members_had() -> None:
     assert partition.member_incarnations == (1, 4)
 
 
-def test_the_log_start_moves_up_only_and_drops_what_lies_wholly_below() -> None:
+def test_the_log_start_only_advances_and_drops_the_segments_below_it() -> None:
     applied = Applied(register(1), create(1))
     for _ in range(5):
         applied.apply(roll(applied.image))
@@ -352,7 +352,7 @@ def test_configs_are_set_replaced_and_removed_by_name() -> None:
     refused(applied, SetConfigs(resource_type=8, name="topic-1"), InvalidRequest)
 
 
-def test_node_configs_are_kept_by_node_and_for_all() -> None:
+def test_node_configs_are_stored_per_node_and_cluster_wide() -> None:
     applied = Applied(register(1))
     for name in ("1", ""):
         changes = [NamedValue(name="log.retention.ms", value="1")]
@@ -382,13 +382,13 @@ def test_producer_ids_are_refused_to_stale_nodes_and_for_impossible_counts() -> 
     refused(applied, AllocateProducerIds(node_id=1, incarnation=2, count=10), InvalidRequest)
 
 
-def test_a_node_stops_where_the_cluster_is_at_a_feature_level_that_it_does_not_know() -> None:
+def test_a_node_stops_at_an_unknown_feature_level() -> None:
     applied = Applied(register(1, highest_feature_level=2), SetFeatureLevel(level=2))
     with pytest.raises(NewerFeatureLevel, match="the cluster is at feature level 2"):
         applied.image.apply_entry(3, 1, encode_command(create(1)))
 
 
-def test_the_feature_level_only_rises_to_what_every_node_knows() -> None:
+def test_the_feature_level_only_rises_as_far_as_all_nodes_support() -> None:
     applied = Applied(register(1, highest_feature_level=3), register(2, highest_feature_level=2))
     refused(applied, SetFeatureLevel(level=3), FeatureLevelRefused, "the nodes support levels up to 2")
     applied.apply(SetFeatureLevel(level=2))
@@ -397,7 +397,7 @@ def test_the_feature_level_only_rises_to_what_every_node_knows() -> None:
     refused(applied, register(3, highest_feature_level=1), FeatureLevelRefused, "start it with a newer version")
 
 
-def test_a_node_leaves_only_when_it_holds_nothing_and_hasnt_come_back() -> None:
+def test_a_node_can_only_be_unregistered_if_it_is_empty_and_has_not_restarted() -> None:
     applied = Applied(register(1), register(2), create(1, assigned=(1,)))
     refused(applied, UnregisterNode(node_id=9, incarnation=1), NodeNotRegistered)
     refused(applied, UnregisterNode(node_id=1, incarnation=1), NodeInUse, "assigned to 1 partitions")
@@ -406,14 +406,14 @@ def test_a_node_leaves_only_when_it_holds_nothing_and_hasnt_come_back() -> None:
     assert list(applied.image.nodes) == [1]
 
 
-def test_a_node_that_still_holds_sealed_segments_doesnt_leave() -> None:
+def test_a_node_with_sealed_segments_cannot_be_unregistered() -> None:
     applied = Applied(register(1), register(2), create(1, assigned=(1,)))
     applied.apply(roll(applied.image, next_leader=2, next_members=[2]))
     applied.image.partition(topic_id(1), 0).assigned = (2,)
     refused(applied, UnregisterNode(node_id=1, incarnation=1), NodeInUse)
 
 
-def test_a_sealed_segment_moves_once_and_to_a_node_that_has_run_since_it_got_the_copy() -> None:
+def test_a_sealed_segment_moves_once_and_only_if_the_target_has_not_restarted() -> None:
     applied = Applied(register(1), register(2), register(3), create(1, assigned=(1,)))
     applied.apply(roll(applied.image, next_leader=2, next_members=[2]))
     command = move(applied.image, 1, source=1, target=3)
@@ -429,7 +429,7 @@ def test_a_sealed_segment_moves_once_and_to_a_node_that_has_run_since_it_got_the
     applied.image.check()
 
 
-def test_a_compaction_that_arrives_after_its_segment_has_followed_the_leader_is_refused() -> None:
+def test_a_compaction_from_the_previous_holder_of_a_segment_is_rejected() -> None:
     applied = Applied(register(1), register(2), create(1, assigned=(1,)))
     applied.apply(roll(applied.image, next_leader=2, next_members=[2]))
     applied.apply(move(applied.image, 1, source=1, target=2))
@@ -451,7 +451,7 @@ def test_a_node_that_was_removed_never_comes_back() -> None:
     assert restored.removed_nodes == applied.image.removed_nodes == {2, 3}
 
 
-def test_the_topics_that_were_deleted_last_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_most_recently_deleted_topics_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("walrusmq.broker.metadata.image.MAX_DELETED_TOPICS", 2)
     applied = Applied(register(1))
     for number in (1, 2, 3):
@@ -461,7 +461,7 @@ def test_the_topics_that_were_deleted_last_are_remembered(monkeypatch: pytest.Mo
     assert list(restored.deleted_topics) == list(applied.image.deleted_topics) == [topic_id(2), topic_id(3)]
 
 
-def test_no_more_nodes_are_removed_than_can_be_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_removed_nodes_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("walrusmq.broker.metadata.image.MAX_REMOVED_NODES", 1)
     applied = Applied(register(1), register(2), register(3), UnregisterNode(node_id=2, incarnation=2))
     refused(applied, UnregisterNode(node_id=3, incarnation=3), PolicyViolation)
@@ -480,7 +480,7 @@ def test_a_node_is_live_from_its_registration_to_the_end_of_its_session() -> Non
     assert applied.image.is_live(2)
 
 
-def test_subscribers_are_told_index_command_and_result_after_the_change() -> None:
+def test_subscribers_get_the_index_command_and_result_after_the_change() -> None:
     applied = Applied(register(1))
     told: list[tuple[int, Any, Any]] = []
 
@@ -497,7 +497,7 @@ def test_subscribers_are_told_index_command_and_result_after_the_change() -> Non
     assert len(told) == 1
 
 
-def test_a_subscriber_that_fails_is_reported_and_the_command_has_taken_effect(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_subscriber_is_logged_and_the_command_still_applies(caplog: pytest.LogCaptureFixture) -> None:
     applied = Applied(register(1))
     told: list[int] = []
 
@@ -537,7 +537,7 @@ def test_an_image_loaded_in_place_keeps_its_subscribers() -> None:
     assert sorted(other.topics_by_name) == ["topic-1", "topic-2"]
 
 
-def test_a_topic_name_may_be_anything_that_its_planner_let_through() -> None:
+def test_the_image_does_not_validate_topic_names() -> None:
     applied = Applied(register(1))
     for number, name in enumerate(("a.b", "a_b", "é", "x" * 249), 1):
         command = create(number)

@@ -1,4 +1,4 @@
-"""Producer ids out of blocks."""
+"""Allocating producer ids in blocks."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from walrusmq.protocol.errors import KafkaStorageError
 
 
 class Blocks:
-    """Gives out blocks one after the other, and fails when told to."""
+    """Allocates consecutive blocks, and fails on demand."""
 
     def __init__(self) -> None:
         self.given = 0
@@ -30,7 +30,7 @@ def test_there_is_nothing_to_take_before_the_first_block() -> None:
     assert ProducerIds().take() is None
 
 
-def test_a_block_is_handed_out_before_the_next_is_asked_for() -> None:
+def test_a_block_is_used_up_before_the_next_is_requested() -> None:
     async def scenario() -> tuple[list[int], int, int]:
         ids, blocks = ProducerIds(), Blocks()
         got = [await ids.next(blocks.allocate) for _ in range(BLOCK_SIZE)]
@@ -43,7 +43,7 @@ def test_a_block_is_handed_out_before_the_next_is_asked_for() -> None:
     assert after == BLOCK_SIZE
 
 
-def test_many_who_wait_at_once_share_a_block_and_get_different_ids() -> None:
+def test_concurrent_requests_share_blocks_and_get_unique_ids() -> None:
     async def scenario() -> tuple[list[int], int]:
         ids, blocks = ProducerIds(), Blocks()
         got = await asyncio.gather(*(ids.next(blocks.allocate) for _ in range(BLOCK_SIZE + 500)))
@@ -54,7 +54,7 @@ def test_many_who_wait_at_once_share_a_block_and_get_different_ids() -> None:
     assert given == 2
 
 
-def test_a_refused_block_fails_one_request_and_is_asked_for_again() -> None:
+def test_a_failed_allocation_fails_one_request_and_is_retried() -> None:
     async def scenario() -> int:
         ids, blocks = ProducerIds(), Blocks()
         blocks.failures = 1

@@ -27,7 +27,7 @@ def test_each_command_has_its_own_outcome() -> None:
     assert isinstance(bad, TopicAlreadyExists)
 
 
-def test_all_are_under_way_before_the_first_is_done() -> None:
+def test_commands_are_proposed_concurrently() -> None:
     seen: list[int] = []
     all_came = asyncio.Event()
 
@@ -42,7 +42,7 @@ def test_all_are_under_way_before_the_first_is_done() -> None:
     assert seen == [1, 2, 3]
 
 
-def test_an_outcome_that_is_not_known_in_time_says_so() -> None:
+def test_a_slow_proposal_times_out() -> None:
     async def scenario() -> Any:
         hold = asyncio.Event()
         ended = asyncio.Event()
@@ -62,7 +62,7 @@ def test_an_outcome_that_is_not_known_in_time_says_so() -> None:
     assert outcome.code is ErrorCode.REQUEST_TIMED_OUT
 
 
-def test_a_defect_is_not_an_outcome() -> None:
+def test_an_unexpected_exception_propagates() -> None:
     async def propose(command: Any) -> Any:
         raise ZeroDivisionError
 
@@ -74,7 +74,7 @@ def test_nothing_is_proposed_for_no_commands() -> None:
     assert asyncio.run(propose_each(asyncio.sleep, [], 1000, Turns())) == []
 
 
-def test_configs_of_a_resource_have_one_lock_while_somebody_holds_it() -> None:
+def test_each_resource_has_one_config_lock_that_is_freed_after_use() -> None:
     proposer = Proposer(ClusterImage(), lambda: asyncio.sleep(0))
     held = proposer.config_lock(ResourceType.TOPIC, "1")
     assert proposer.config_lock(ResourceType.TOPIC, "1") is held

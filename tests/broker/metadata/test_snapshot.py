@@ -1,4 +1,4 @@
-"""Snapshots of the cluster image: equal for equal histories, and never taken for something they aren't."""
+"""Snapshots of the cluster image: equal histories give equal bytes, and invalid bytes are rejected."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MANY_PARTITIONS = 20_000
 MAX_LOAD_S = 3.0
 FEW_PARTITIONS = 2_000
 MAX_PARTITION_BYTES = 5_000
-"""Half of what 20,000 partitions in 200 MB allow, the decoded snapshot included."""
+"""Half the budget for 20,000 partitions in 200 MB, including the decoded snapshot."""
 
 
 def rich_image() -> ClusterImage:
@@ -54,7 +54,7 @@ def test_restored_partitions_share_equal_sets_of_nodes() -> None:
 
 
 @given(st.data())
-def test_any_bytes_are_an_image_or_unreadable(data: st.DataObject) -> None:
+def test_arbitrary_bytes_restore_or_raise_unreadable_snapshot(data: st.DataObject) -> None:
     content = bytearray(rich_image().snapshot())
     start = data.draw(st.integers(0, len(content) - 1))
     if data.draw(st.booleans()):
@@ -67,12 +67,12 @@ def test_any_bytes_are_an_image_or_unreadable(data: st.DataObject) -> None:
         return
 
 
-def test_a_newer_version_is_refused_with_what_to_do() -> None:
+def test_a_newer_version_is_rejected_with_advice() -> None:
     with pytest.raises(UnreadableSnapshot, match=r"version 7.*start the newer version"):
         ClusterImage.restore(b"\0\7" + rich_image().snapshot()[2:])
 
 
-def test_a_snapshot_without_generations_is_of_segments_that_were_never_compacted() -> None:
+def test_segments_in_a_version_0_snapshot_count_as_never_compacted() -> None:
     applied = Applied(register(1), create(1))
     applied.apply(roll(applied.image))
     saved, _ = codec(SavedImage, SNAPSHOT_VERSION).decode(applied.image.snapshot(), 2)
@@ -82,7 +82,7 @@ def test_a_snapshot_without_generations_is_of_segments_that_were_never_compacted
     assert [facts.generation for facts in partition.sealed] == [0]
 
 
-def test_a_snapshot_that_does_not_say_which_nodes_are_live_is_of_live_ones() -> None:
+def test_nodes_in_a_version_1_snapshot_count_as_live() -> None:
     applied = Applied(register(1), register(2), EndSession(node_id=2, incarnation=2))
     assert [node.is_live for node in ClusterImage.restore(applied.image.snapshot()).nodes.values()] == [True, False]
     saved, _ = codec(SavedImage, SNAPSHOT_VERSION).decode(Applied(register(1), register(2)).image.snapshot(), 2)
@@ -90,7 +90,7 @@ def test_a_snapshot_that_does_not_say_which_nodes_are_live_is_of_live_ones() -> 
     assert [node.is_live for node in again.nodes.values()] == [True, True]
 
 
-def test_bytes_behind_the_image_are_refused() -> None:
+def test_trailing_bytes_are_rejected() -> None:
     with pytest.raises(UnreadableSnapshot, match="1 bytes too many"):
         ClusterImage.restore(rich_image().snapshot() + b"\0")
 

@@ -1,4 +1,4 @@
-"""Planning of new topics: names, collisions, placement, configs."""
+"""Planning new topics: names, collisions, placement and configs."""
 
 from __future__ import annotations
 
@@ -72,13 +72,13 @@ def cluster(size: int) -> FakeNode:
 
 @pytest.fixture
 def copies() -> Iterator[None]:
-    """Let partitions have copies, which nothing fills yet: the planner knows where they belong."""
+    """Allow replicas. Nothing replicates data yet, but the planner can already place them."""
     with patch.object(placement, "MAX_REPLICAS", 6):
         yield
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "x" * 249, "...", "-", "__consumer_offsets"])
-def test_legal_names_are_taken(name: str) -> None:
+def test_legal_names_are_accepted(name: str) -> None:
     validate_topic_name(name)
 
 
@@ -90,7 +90,7 @@ def test_illegal_names_are_refused(name: str) -> None:
 
 
 @given(st.text(max_size=300))
-def test_any_text_is_a_name_or_refused(name: str) -> None:
+def test_only_ascii_names_of_legal_length_are_accepted(name: str) -> None:
     try:
         validate_topic_name(name)
     except InvalidTopic:
@@ -99,12 +99,12 @@ def test_any_text_is_a_name_or_refused(name: str) -> None:
     assert 0 < len(name) <= 249
 
 
-def test_coordinators_topics_are_internal() -> None:
+def test_the_offsets_topic_is_internal() -> None:
     assert is_internal("__consumer_offsets")
     assert not is_internal("__mine")
 
 
-def test_a_plan_has_the_asked_partitions_and_the_id() -> None:
+def test_a_plan_has_the_requested_partitions_and_id() -> None:
     command = plan(wanted("t", 3))
     assert (command.name, command.topic_id) == ("t", ID)
     assert [partition.assigned for partition in command.partitions] == [[1], [1], [1]]
@@ -123,11 +123,11 @@ def test_partition_counts_below_one_are_refused(partitions: int) -> None:
 
 
 @pytest.mark.parametrize("replicas", [0, -2, 2, 32767])
-def test_replication_factors_that_the_cluster_cannot_have_are_refused(replicas: int) -> None:
+def test_impossible_replication_factors_are_rejected(replicas: int) -> None:
     assert code(wanted(replicas=replicas)) is ErrorCode.INVALID_REPLICATION_FACTOR
 
 
-def test_a_default_replication_factor_above_the_nodes_is_refused() -> None:
+def test_a_default_replication_factor_above_the_node_count_is_rejected() -> None:
     node = FakeNode(default_replication_factor=3)
     assert code(wanted(replicas=-1), node) is ErrorCode.INVALID_REPLICATION_FACTOR
 
@@ -154,7 +154,7 @@ def test_single_partition_topics_are_led_by_different_nodes() -> None:
     assert leaders == {1, 2, 3, 4}
 
 
-def test_new_partitions_go_to_the_live_nodes_that_lead_least() -> None:
+def test_new_partitions_go_to_the_live_nodes_that_lead_the_fewest() -> None:
     node = cluster(3)
     node.apply(EndSession(node_id=3, incarnation=3))
     planner = TopicPlanner(node.image, node.settings)
@@ -169,7 +169,7 @@ def test_new_partitions_go_to_the_live_nodes_that_lead_least() -> None:
     assert Counter(node.image.led_counts) + Counter(leaders) == {1: 3, 2: 3, 3: 3}
 
 
-def test_copies_are_refused_while_nothing_fills_them() -> None:
+def test_more_than_one_replica_is_not_supported() -> None:
     assert code(wanted(replicas=2), cluster(3)) is ErrorCode.INVALID_REPLICATION_FACTOR
     assert code(by_hand((0, [1, 2])), cluster(3)) is ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
@@ -215,11 +215,11 @@ def test_impossible_assignments_are_refused(assigned: list[tuple[int, list[int]]
 
 
 @pytest.mark.parametrize("counts", [{"partitions": 1}, {"replicas": 1}, {"partitions": -2}, {"replicas": 0}])
-def test_an_assignment_by_hand_goes_with_no_counts(counts: dict[str, int]) -> None:
+def test_a_manual_assignment_cannot_be_combined_with_counts(counts: dict[str, int]) -> None:
     assert code(by_hand((0, [1]), **counts)) is ErrorCode.INVALID_REQUEST
 
 
-def test_configs_stand_in_the_command_by_name() -> None:
+def test_configs_are_sorted_by_name_and_the_last_value_wins() -> None:
     command = plan(with_configs(("retention.ms", "1"), ("flush.messages", "1"), ("retention.ms", "2")))
     assert [(config.name, config.value) for config in command.configs] == [
         ("flush.messages", "1"),
@@ -240,7 +240,7 @@ def test_configs_that_contradict_each_other_are_refused() -> None:
     assert plan(with_configs(lags[0])).configs
 
 
-def test_a_bad_replication_factor_is_named_before_a_bad_count_as_in_kafka() -> None:
+def test_replication_factor_and_partition_count_are_checked_in_kafkas_order() -> None:
     assert code(wanted(partitions=0, replicas=0)) is ErrorCode.INVALID_REPLICATION_FACTOR
     assert code(wanted(partitions=0, replicas=2)) is ErrorCode.INVALID_PARTITIONS
 

@@ -39,14 +39,14 @@ async def scrape(node: Node) -> tuple[str, Samples]:
     return page, samples
 
 
-async def test_any_node_gives_the_offsets_leaders_and_lag_of_the_whole_cluster(tmp_path: Path) -> None:
+async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_cluster(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 3, retention_bytes="5000000")
         for partition in range(3):
             await put(nodes, "orders", *[b"x"] * 10 * (partition + 1), partition=partition)
         async with Admin(nodes[0].bootstrap_servers) as admin:
-            # in partition 2 a group is ahead, as one is that commits while a slow scrape goes on
+            # the group is ahead in partition 2, as can happen if it commits during a slow scrape
             committed = {TopicPartition("orders", index): offset for index, offset in enumerate((4, 20, 33))}
             await admin.reset_group("billing", committed)
         pages = [await scrape(node) for node in nodes]
@@ -94,7 +94,7 @@ async def test_lag_in_seconds_is_the_age_of_the_oldest_unread_record(tmp_path: P
         assert 2000 <= samples[LAG_SECONDS, "billing", "orders"] < 2100
 
 
-async def test_the_node_that_holds_a_record_tells_its_age_and_the_log_says_once_who_is_behind(
+async def test_lag_in_seconds_works_for_remote_segments_and_is_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "walrusmq.groups")
@@ -117,7 +117,7 @@ async def test_the_node_that_holds_a_record_tells_its_age_and_the_log_says_once_
     ]
 
 
-async def test_the_number_of_series_is_bounded_and_sums_are_whole(tmp_path: Path) -> None:
+async def test_the_number_of_series_is_limited_but_sums_are_complete(tmp_path: Path) -> None:
     async with running_node(tmp_path, metrics_partitions=2) as node:
         async with await Wire.to(node) as wire:
             await create_topic(wire, "orders", 5)
@@ -133,9 +133,7 @@ async def test_the_number_of_series_is_bounded_and_sums_are_whole(tmp_path: Path
         assert samples["walrus_metrics_left_out", "groups"] == 0
 
 
-async def test_groups_that_one_answer_has_no_room_for_are_counted(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_groups_beyond_the_limit_are_counted_as_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(own_activity, "MAX_GROUPS", 2)
     async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
         await admin.create_topic("orders")
@@ -146,7 +144,7 @@ async def test_groups_that_one_answer_has_no_room_for_are_counted(
         assert samples["walrus_metrics_left_out", "groups"] == 3
 
 
-async def test_prometheus_linter_has_no_complaint_about_a_nodes_own_metrics(tmp_path: Path) -> None:
+async def test_a_nodes_own_metrics_pass_promtool(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "orders", 2)
         _, _, page = await get(node, "/metrics")
@@ -165,7 +163,7 @@ async def test_names_are_escaped() -> None:
 
 
 def check_with_promtool(page: str) -> None:
-    """Prometheus' own linter has nothing to say."""
+    """Assert that Prometheus' linter accepts the page, if it is installed."""
     if shutil.which("promtool") is None:
         return
     done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False)

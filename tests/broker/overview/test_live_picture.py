@@ -12,7 +12,7 @@ from support.live_events import watching
 pytestmark = pytest.mark.asyncio
 
 
-async def test_any_node_shows_how_far_all_partitions_of_the_cluster_are(tmp_path: Path) -> None:
+async def test_any_node_shows_the_end_offsets_of_all_partitions(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 3)
@@ -50,7 +50,7 @@ async def test_a_rollover_is_sent_as_a_change_with_the_sealed_segment_and_the_op
             assert change["ends"]["orders"][:3] == [0, 2, 3]
 
 
-async def test_a_new_topic_gives_everybody_a_whole_picture(tmp_path: Path) -> None:
+async def test_a_new_topic_triggers_a_full_picture(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, watching(node) as events, await Wire.to(node) as wire:
         assert (await events.next())[1]["topics"] == {}
         await create_topic(wire, "orders")
@@ -60,7 +60,7 @@ async def test_a_new_topic_gives_everybody_a_whole_picture(tmp_path: Path) -> No
         assert list(told["topics"]) == ["orders"]
 
 
-async def test_a_node_that_is_down_is_named_with_what_waits_for_it(tmp_path: Path) -> None:
+async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 3)
@@ -73,7 +73,7 @@ async def test_a_node_that_is_down_is_named_with_what_waits_for_it(tmp_path: Pat
             assert "Node 3 is down. Start it again: 1 partition can't be written until then." in told["problems"]
 
 
-async def test_nothing_runs_while_nobody_looks(tmp_path: Path) -> None:
+async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         async with watching(node) as first, watching(node) as second:
             await first.next()
@@ -87,7 +87,7 @@ async def test_nothing_runs_while_nobody_looks(tmp_path: Path) -> None:
         assert picture._follow not in node.image._subscribers
 
 
-async def test_what_changed_while_nobody_looked_is_in_the_next_picture(tmp_path: Path) -> None:
+async def test_changes_made_without_viewers_are_in_the_next_picture(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         async with watching(node) as events:
             await events.next()

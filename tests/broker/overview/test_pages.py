@@ -41,7 +41,7 @@ def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
 
 
 @pytest.mark.asyncio
-async def test_a_name_that_isnt_the_clusters_is_refused(tmp_path: Path) -> None:
+async def test_an_unknown_host_header_is_rejected(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         for path in set(PATHS) - {"/metrics/kafka"}:
             status, _, body = await get(node, path, "evil.example:9094")
@@ -71,7 +71,7 @@ def test_addresses_and_the_nodes_own_names_are_known(host: str) -> None:
 
 
 @pytest.mark.asyncio
-async def test_more_viewers_than_allowed_are_told_so(tmp_path: Path) -> None:
+async def test_viewers_beyond_the_limit_get_503(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, AsyncExitStack() as stack:
         for _ in range(MAX_VIEWERS):
             events = await stack.enter_async_context(watching(node))
@@ -83,7 +83,7 @@ async def test_more_viewers_than_allowed_are_told_so(tmp_path: Path) -> None:
 
 
 @pytest.mark.asyncio
-async def test_probes_are_answered_while_many_wait_for_a_slow_page(
+async def test_probes_are_answered_while_many_requests_wait_for_a_slow_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     is_told = asyncio.Event()
@@ -119,7 +119,7 @@ async def test_the_last_records_of_a_topic_come_from_all_nodes(tmp_path: Path) -
         assert (await get(nodes[1], "/records?topic=no%20such"))[::2] == (404, "There is no topic no such.\n")
 
 
-def test_records_are_only_for_people_at_the_machine() -> None:
+def test_only_local_clients_can_read_records() -> None:
     def asks(peer: str, **headers: str) -> HttpRequest:
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         return HttpRequest("GET", "/records", named, keeps_alive=True, peer=peer)
@@ -139,7 +139,7 @@ def test_any_value_is_shown_as_text_of_limited_length(value: bytes) -> None:
         assert shown.startswith("0x") or shown.endswith("…")
 
 
-def test_a_character_that_is_cut_in_two_doesnt_make_a_text_binary() -> None:
+def test_truncating_inside_a_character_does_not_make_text_look_binary() -> None:
     shown = as_text(b"x" + "\U0001f9ad".encode() * 2 * MAX_CHARACTERS)
     assert shown is not None
     assert shown.startswith("x\U0001f9ad")

@@ -63,13 +63,13 @@ async def put(wire: Wire, *entries: Entry, topic: str = "t", **how: Any) -> int:
 
 
 async def seal(node: Node, topic: str = "t") -> None:
-    """Have the open segment sealed, whatever is in it."""
+    """Seal the open segment, however full it is."""
     (partition,) = node.led.by_name[topic].values()
     await node.rollovers.begin(partition, "manual")
 
 
 async def compacted(node: Node, rounds: int = 1) -> None:
-    """Wait until so many rounds have ended well since the start."""
+    """Wait until this many rounds have succeeded since the node started."""
     await until(lambda: node.metrics.compactions >= rounds)
 
 
@@ -86,7 +86,7 @@ async def contents(wire: Wire, topic: str = "t", offset: int = 0) -> list[tuple[
 
 
 async def becomes(wire: Wire, expected: list[tuple[int, str, str | None]]) -> None:
-    """Wait until the topic holds just that."""
+    """Wait until the topic holds exactly the expected records."""
     found = await contents(wire)
     for _ in range(BECOMES_TRIES):
         if found == expected:
@@ -104,14 +104,14 @@ async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
 
 
 def forget_producers(folder: Path) -> None:
-    """Have all be found in the logs by the next start, as after a crash."""
+    """Make the next start rebuild the producer state from the logs, as after a crash."""
     for path in folder.rglob("*.producers"):
         path.unlink()
     (folder / "segments.clean").unlink()
 
 
 def age_files(folder: Path) -> None:
-    """Let all logs have been written when their records were made."""
+    """Set the modification time of all logs to the timestamp of their records."""
     for path in (folder / "topics").rglob("*.log"):
         os.utime(path, (RECORDS_MS / 1000, RECORDS_MS / 1000))
 
@@ -137,7 +137,7 @@ def test_the_last_value_of_each_key_stays_and_counts_stay_exact(tmp_path: Path) 
             assert values == {
                 "k0": "open", "k1": "28", "k2": "29", **{f"once-{n}-{t}": "x" for n in range(10) for t in range(3)}
             }  # fmt: skip
-            # k0's value from before stays until the one in the open segment is sealed
+            # the previous value of k0 stays until the segment with the new one is sealed
             assert [offset for offset, key, _ in await contents(wire) if key.startswith("k")] == [54, 56, 58, 60]
             assert [(facts.first_offset, facts.end_offset) for facts in sealed_of(node, "t")][-1:] == counts[-1:]
             node.image.check()
@@ -148,7 +148,7 @@ def test_the_last_value_of_each_key_stays_and_counts_stay_exact(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_reader_at_any_offset_finds_what_comes_next(tmp_path: Path) -> None:
+def test_a_read_at_any_offset_finds_the_next_record(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="compact")
@@ -164,7 +164,7 @@ def test_a_reader_at_any_offset_finds_what_comes_next(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_segment_of_which_nothing_is_left_leaves_the_chain(tmp_path: Path) -> None:
+def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="compact")
@@ -174,7 +174,7 @@ def test_a_segment_of_which_nothing_is_left_leaves_the_chain(tmp_path: Path) -> 
             await until(lambda: [facts.id for facts in sealed_of(node, "t")] == [5])
             assert node.image.sealed_segment_count == 1
             assert await contents(wire) == [(4, "k", "4")]
-            assert await offset_at(wire, -2) == (0, -1), "the log begins where it began"
+            assert await offset_at(wire, -2) == (0, -1), "the log start is unchanged"
             await put(wire, ("k", "5"))
             await until(lambda: logs_in(tmp_path) == ["0000000005.log", "0000000006.log"])
             node.image.check()
@@ -185,7 +185,7 @@ def test_a_segment_of_which_nothing_is_left_leaves_the_chain(tmp_path: Path) -> 
     asyncio.run(scenario())
 
 
-def test_a_tombstone_goes_when_its_time_is_over_and_not_before(tmp_path: Path) -> None:
+def test_a_tombstone_is_removed_exactly_after_delete_retention(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS)
         async with a_node(tmp_path, clock=clock) as (node, wire):
@@ -210,7 +210,7 @@ def test_a_tombstone_goes_when_its_time_is_over_and_not_before(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP, Codec.LZ4])
-def test_times_and_their_largest_are_found_after_it(tmp_path: Path, codec: Codec) -> None:
+def test_timestamp_lookups_work_after_compaction(tmp_path: Path, codec: Codec) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="compact")
@@ -228,7 +228,7 @@ def test_times_and_their_largest_are_found_after_it(tmp_path: Path, codec: Codec
     asyncio.run(scenario())
 
 
-def test_a_producer_is_still_known_by_its_sequence_after_it(tmp_path: Path) -> None:
+def test_producer_sequences_survive_compaction(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="compact")
@@ -240,13 +240,13 @@ def test_a_producer_is_still_known_by_its_sequence_after_it(tmp_path: Path) -> N
             await becomes(wire, [(3, "k", "by another")])
         forget_producers(tmp_path)
         async with a_node(tmp_path) as (node, wire):
-            assert await put(wire, ("k", "2"), producer=Producer(7, 0, 2)) == 2, "a repeat"
+            assert await put(wire, ("k", "2"), producer=Producer(7, 0, 2)) == 2, "a retry"
             assert await put(wire, ("k", "3"), producer=Producer(7, 0, 3)) == 4
 
     asyncio.run(scenario())
 
 
-def test_what_is_young_stays_and_what_is_old_goes_though_little_is_new(tmp_path: Path) -> None:
+def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_ratio(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS)
         async with a_node(tmp_path, clock=clock, log_cleaner_min_cleanable_ratio=1) as (node, wire):
@@ -258,7 +258,7 @@ def test_what_is_young_stays_and_what_is_old_goes_though_little_is_new(tmp_path:
                 await seal(node)
             clock.ms += 100_000 - 1
             await asyncio.sleep(0.05)
-            assert node.metrics.compactions == 0, "not all of the log's bytes can be more than all of them"
+            assert node.metrics.compactions == 0, "the dirty ratio can never exceed 1"
             await put(wire, ("k", "young"), timestamp=clock.ms)
             await seal(node)
             clock.ms += 1
@@ -269,9 +269,7 @@ def test_what_is_young_stays_and_what_is_old_goes_though_little_is_new(tmp_path:
 
 
 @pytest.mark.parametrize(("ratio", "is_compacted"), [("0.4", True), ("0.6", False)])
-def test_a_log_is_compacted_once_a_larger_share_of_it_is_new_than_its_topic_says(
-    tmp_path: Path, ratio: str, is_compacted: bool
-) -> None:
+def test_a_log_is_compacted_once_it_exceeds_the_dirty_ratio(tmp_path: Path, ratio: str, is_compacted: bool) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="compact", min_cleanable_dirty_ratio="0")
@@ -280,7 +278,7 @@ def test_a_log_is_compacted_once_a_larger_share_of_it_is_new_than_its_topic_says
             await compacted(node)
             configs = [NamedValue(name="min.cleanable.dirty.ratio", value=ratio)]
             await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
-            await put(wire, ("new", "1"))  # as many bytes again: half of the log is new
+            await put(wire, ("new", "1"))  # the same size again, so half of the log is dirty
             await seal(node)
             if is_compacted:
                 await compacted(node, 2)
@@ -291,7 +289,7 @@ def test_a_log_is_compacted_once_a_larger_share_of_it_is_new_than_its_topic_says
     asyncio.run(scenario())
 
 
-def test_with_both_policies_outdated_values_go_by_compaction_and_what_is_left_by_retention(tmp_path: Path) -> None:
+def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS)
         async with a_node(tmp_path, clock=clock, log_retention_check_interval_ms=2) as (node, wire):
@@ -301,10 +299,10 @@ def test_with_both_policies_outdated_values_go_by_compaction_and_what_is_left_by
             await put(wire, ("a", "2"), ("b", "2"), timestamp=RECORDS_MS + 50_000)
             await seal(node)
             await becomes(wire, [(2, "a", "2"), (3, "b", "2")])
-            assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's end is left"
+            assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's state is left"
             clock.ms += 150_001
             await asyncio.sleep(0.1)
-            assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0, "written after all that"
+            assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0, "the file is still too new"
             age_files(tmp_path)
             await until(lambda: node.image.topics_by_name["t"].partitions[0].log_start_offset == 4)
             await until(lambda: logs_in(tmp_path) == ["0000000003.log"])
@@ -312,7 +310,7 @@ def test_with_both_policies_outdated_values_go_by_compaction_and_what_is_left_by
     asyncio.run(scenario())
 
 
-def test_a_log_with_more_keys_than_there_is_room_for_is_compacted_in_rounds(
+def test_a_log_with_too_many_keys_is_compacted_in_several_rounds(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compaction_rounds, "DEFAULT_MAX_KEYS", 4)
@@ -330,7 +328,7 @@ def test_a_log_with_more_keys_than_there_is_room_for_is_compacted_in_rounds(
     asyncio.run(scenario())
 
 
-def test_a_partition_that_cannot_be_compacted_is_told_of_and_the_others_go_on(
+def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
@@ -359,7 +357,7 @@ def test_a_partition_that_cannot_be_compacted_is_told_of_and_the_others_go_on(
 
 
 @pytest.mark.parametrize("fault", [OSError(errno.EIO, "the disk fails"), RuntimeError("a defect")])
-def test_what_fails_while_a_segment_is_written_is_told_and_the_others_go_on(
+def test_a_failed_write_is_logged_and_other_partitions_are_still_compacted(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, fault: Exception
 ) -> None:
     compact = CompactedFiles.compact
@@ -388,7 +386,7 @@ def test_what_fails_while_a_segment_is_written_is_told_and_the_others_go_on(
         asyncio.run(scenario())
 
 
-def test_a_defect_in_one_look_doesnt_end_the_cleaner(
+def test_the_cleaner_survives_an_unexpected_exception(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forget_closed = compaction_rounds.CompactionRounds.forget_closed
@@ -414,7 +412,7 @@ def test_a_defect_in_one_look_doesnt_end_the_cleaner(
     asyncio.run(scenario())
 
 
-def test_a_segment_that_retention_takes_away_meanwhile_is_no_matter(
+def test_a_round_tolerates_segments_that_were_deleted_after_it_was_planned(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
@@ -438,10 +436,8 @@ def test_a_segment_that_retention_takes_away_meanwhile_is_no_matter(
     asyncio.run(scenario())
 
 
-def test_a_generation_that_may_still_come_to_count_is_not_written_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """What the metadata log says of its size would be wrong."""
+def test_a_generation_whose_proposal_timed_out_is_not_reused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the proposal still took effect, the metadata would have the wrong size."""
 
     async def scenario() -> None:
         async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
@@ -473,7 +469,7 @@ async def outcome_unknown(command: object) -> None:
     raise RequestTimedOut(f"{command} may be in the log, or not")
 
 
-def test_a_reader_gets_to_the_end_though_nothing_is_left_and_nothing_came_since(tmp_path: Path) -> None:
+def test_a_reader_reaches_the_end_of_a_log_that_compaction_emptied(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", cleanup_policy="delete")

@@ -1,4 +1,4 @@
-"""A topic is compacted though its segments have gone round the nodes: its leader gets them all first."""
+"""Compacting a topic whose segments are spread over the nodes: the leader gathers them first."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ SETTINGS: dict[str, Any] = {
     "segment_rotation": "off",
 }
 LEADERS = (1, 2, 3, 1, 2, 1)
-"""Who leads each of the topic's segments."""
+"""The leader of each of the topic's segments."""
 
 Found = list[tuple[int, bytes | None, bytes | None]]
 """Offset, key and value of each record."""
@@ -37,7 +37,7 @@ def _patient_offers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def write(nodes: Sequence[Node]) -> None:
-    """Two records in each segment: one replaces that of the segment before."""
+    """Write two records to each segment. One of them replaces a record in the previous segment."""
     async with await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
     for number, leader in enumerate(LEADERS):
@@ -61,7 +61,7 @@ async def read(node: Node) -> Found:
 
 
 def kept(found: Found) -> Found:
-    """The last record of each key in the sealed segments, and all of the open one, which has two."""
+    """The last record of each key in the sealed segments, plus both records of the open one."""
     newest = {record[1]: record for record in found[:-2]}
     return sorted(newest.values()) + found[-2:]
 
@@ -70,7 +70,7 @@ def holders(node: Node) -> set[int]:
     return {member for facts in node.image.topics_by_name["t"].partitions[0].sealed for member in facts.members}
 
 
-def test_segments_come_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:
+def test_segments_move_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path, **SETTINGS) as nodes:
             await write(nodes)
@@ -84,9 +84,7 @@ def test_segments_come_to_the_leader_and_are_compacted_there(tmp_path: Path) -> 
     asyncio.run(scenario())
 
 
-def test_while_a_holder_is_down_the_partition_waits_and_nothing_is_lost(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path, **SETTINGS) as nodes:
             await write(nodes)
@@ -109,7 +107,7 @@ def test_while_a_holder_is_down_the_partition_waits_and_nothing_is_lost(
     assert caplog.text.count("can't be compacted until") == 1
 
 
-def test_a_segment_that_two_want_to_send_is_sent_once(tmp_path: Path) -> None:
+def test_two_concurrent_moves_of_a_segment_both_succeed(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path, **SETTINGS) as nodes:
             await write(nodes)
@@ -161,7 +159,7 @@ def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(t
             await one.cleaner.compact_all()
             await seal(nodes, b"b")
             rounds = one.cleaner._loaded_rounds()
-            waiting = await rounds.due(*next(one.cleaner._compacted()))  # as if behind a large partition's round
+            waiting = await rounds.due(*next(one.cleaner._compacted()))  # as if queued behind another round
             assert waiting is not None
             await one.services.requested_rollovers.roll_over(topic_id, 0, 2)
             await until(lambda: holders(two) == {2})

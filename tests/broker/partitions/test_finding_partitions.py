@@ -1,4 +1,4 @@
-"""Partitions by name, and the errors of those that this node doesn't serve."""
+"""Looking up partitions by name, and the errors for those that this node doesn't serve."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_a_partition_that_this_node_leads_is_found() -> None:
 
 
 @pytest.mark.parametrize(("epoch", "error"), [(-2, FencedLeaderEpoch), (4, FencedLeaderEpoch), (6, UnknownLeaderEpoch)])
-def test_a_client_that_believes_in_another_leader_epoch_is_told(epoch: int, error: type[KafkaError]) -> None:
+def test_a_wrong_leader_epoch_is_rejected(epoch: int, error: type[KafkaError]) -> None:
     node, partition = a_node(), FakePartition(leader_epoch=5)
     node.led.by_name["t"] = {0: partition}
     for said in (NO_EPOCH, 5):
@@ -40,12 +40,12 @@ def test_a_client_that_believes_in_another_leader_epoch_is_told(epoch: int, erro
         node.led.find("t", 0, epoch)
 
 
-def test_a_partition_that_another_node_leads_is_not_ours() -> None:
+def test_a_partition_led_by_another_node_raises_not_leader() -> None:
     with pytest.raises(NotLeaderOrFollower):
         a_node().led.find("t", 1, NO_EPOCH)
 
 
 @pytest.mark.parametrize(("topic", "index"), [("none", 0), ("a b", 0), ("t", 2), ("t", -1)])
-def test_what_the_image_does_not_have_is_unknown(topic: str, index: int) -> None:
+def test_a_partition_that_is_not_in_the_image_is_unknown(topic: str, index: int) -> None:
     with pytest.raises(UnknownTopicOrPartition):
         a_node().led.find(topic, index, NO_EPOCH)

@@ -1,4 +1,4 @@
-"""Metadata that is older than the files: what has come since is recorded at the start."""
+"""If the metadata is older than the segment files, the node records the difference at startup."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def roll(node: Node) -> None:
 
 
 @pytest.mark.parametrize("is_clean", [True, False])
-def test_segments_that_were_sealed_since_are_there_again(
+def test_segments_missing_from_the_metadata_are_recovered(
     tmp_path: Path, is_clean: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
@@ -57,7 +57,7 @@ def test_segments_that_were_sealed_since_are_there_again(
     assert "the metadata was older than the files of t-0: recorded 3 segment(s)" in caplog.text
 
 
-def test_a_segment_that_was_compacted_since_is_read_as_it_is(tmp_path: Path) -> None:
+def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Path) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
 
     async def scenario() -> None:

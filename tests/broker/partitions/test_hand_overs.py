@@ -1,4 +1,4 @@
-"""What clients still send to the last leader of a partition goes to the next one, which they are told of."""
+"""The previous leader of a partition forwards late records to the new one, and tells clients about it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VERSION_WITH_LEADERS = 10
 
 
 async def rolled_over(nodes: tuple[Node, ...], topic: str) -> tuple[Node, Node]:
-    """Have the partition's segment sealed; gives the node that led it and the one that leads the next."""
+    """Roll the partition over. Return its previous leader and its new one."""
     await until(lambda: any(node.led.get(topic, 0) for node in nodes))
     last = next(node for node in nodes if node.led.get(topic, 0))
     partition = last.led.get(topic, 0)
@@ -33,14 +33,14 @@ async def rolled_over(nodes: tuple[Node, ...], topic: str) -> tuple[Node, Node]:
 
 
 async def sent(wire: Wire, *values: bytes) -> list[Any]:
-    """The answers to a request for each value, all sent at once."""
+    """Pipeline one request for each value, and return the responses."""
     requests = [produce("t", batch_of(value)) for value in values]
     for request in requests:
         wire.send(request, VERSION_WITH_LEADERS)
     return [only_partition(await wire.receive(request, VERSION_WITH_LEADERS)) for request in requests]
 
 
-def test_the_last_leader_passes_records_on_and_says_who_leads_now(
+def test_the_previous_leader_forwards_records_and_names_the_new_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
@@ -60,7 +60,9 @@ def test_the_last_leader_passes_records_on_and_says_who_leads_now(
     asyncio.run(scenario())
 
 
-def test_records_are_passed_on_twice_if_the_partition_moves_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_records_are_forwarded_twice_if_the_partition_moves_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
 
     async def scenario() -> None:

@@ -1,4 +1,4 @@
-"""The partitions of a node follow the cluster image: opened when they are used, changed and gone as commands say."""
+"""A node's partitions follow the cluster image: they open on first use, and commands change or delete them."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def led(node: Node) -> set[tuple[str, int]]:
 
 
 async def put(wire: Wire, topic: str = "t", partition: int = 0) -> int:
-    """Produce one record; the error code."""
+    """Produce one record and return the error code."""
     error: int = only_partition(await wire.ask(produce(topic, batch_of(b"x"), partition=partition), 9)).error_code
     return error
 
 
-def test_a_partition_is_known_by_its_topics_name_and_id_from_its_first_use_to_its_end(tmp_path: Path) -> None:
+def test_a_partition_is_found_by_name_and_id_from_first_use_until_deletion(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             for name, number in (("a", 1), ("b", 2)):
@@ -59,7 +59,7 @@ def test_a_partition_is_known_by_its_topics_name_and_id_from_its_first_use_to_it
     asyncio.run(scenario())
 
 
-def test_a_topic_that_comes_or_goes_is_told_in_a_line_and_one_that_was_there_is_not(
+def test_creations_and_deletions_are_logged_but_not_again_after_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
@@ -94,7 +94,7 @@ def test_partitions_added_to_a_topic_can_be_used_and_the_others_stay(tmp_path: P
     asyncio.run(scenario())
 
 
-def test_a_topic_made_again_under_its_name_is_another_and_empty(tmp_path: Path) -> None:
+def test_a_recreated_topic_is_empty_and_has_a_new_id(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             former = await create_topic(wire, "t")
@@ -108,7 +108,7 @@ def test_a_topic_made_again_under_its_name_is_another_and_empty(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_files_of_a_deleted_topic_go_while_the_node_runs_or_at_the_next_start(tmp_path: Path) -> None:
+def test_files_of_a_deleted_topic_are_removed_at_once_or_at_the_next_start(tmp_path: Path) -> None:
     async def scenario() -> None:
         topics = tmp_path / "topics"
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
@@ -128,7 +128,7 @@ def test_files_of_a_deleted_topic_go_while_the_node_runs_or_at_the_next_start(tm
     asyncio.run(scenario())
 
 
-def test_an_older_copy_of_the_metadata_costs_no_topic_its_records(tmp_path: Path) -> None:
+def test_starting_with_older_metadata_loses_no_records(tmp_path: Path) -> None:
     metadata, older, latest = (tmp_path / "data" / "metadata"), tmp_path / "older", tmp_path / "latest"
 
     async def scenario() -> None:
@@ -153,7 +153,7 @@ def test_an_older_copy_of_the_metadata_costs_no_topic_its_records(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_a_moved_log_start_is_the_partitions_too(tmp_path: Path) -> None:
+def test_a_new_log_start_reaches_the_partition_and_survives_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t")
@@ -167,7 +167,7 @@ def test_a_moved_log_start_is_the_partitions_too(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_changed_settings_are_those_of_all_its_partitions_and_after_a_restart(tmp_path: Path) -> None:
+def test_a_config_change_reaches_all_partitions_and_survives_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", 3)
@@ -185,7 +185,7 @@ def test_changed_settings_are_those_of_all_its_partitions_and_after_a_restart(tm
     asyncio.run(scenario())
 
 
-def test_a_thousand_partitions_go_with_their_topic(tmp_path: Path) -> None:
+def test_deleting_a_topic_closes_a_thousand_partitions(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t", 1000)
@@ -199,7 +199,7 @@ def test_a_thousand_partitions_go_with_their_topic(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_segment_that_another_node_holds_by_now_goes_at_once_or_at_the_next_start(tmp_path: Path) -> None:
+def test_a_moved_segment_is_deleted_at_once_or_at_the_next_start(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t")
@@ -213,7 +213,7 @@ def test_a_segment_that_another_node_holds_by_now_goes_at_once_or_at_the_next_st
                 MoveSegment(topic_id=topic_id, segment_id=1, source=node.node_id, target=7, target_incarnation=other)
             )
             await until(lambda: not log.exists())
-        log.write_bytes(data)  # as if the node had been away
+        log.write_bytes(data)  # as if the node had been down
         async with running_node(tmp_path):
             await until(lambda: not log.exists())
 

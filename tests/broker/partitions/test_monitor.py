@@ -1,4 +1,4 @@
-"""The monitor loop: rollovers that are due, retention, and a metadata log that is to be tried again."""
+"""The monitor loop: rollovers, retention, and retries after the metadata log fails."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ QUICK = {"monitor_check_ms": 2, "log_retention_check_interval_ms": 2}
 async def a_node(
     folder: Path, *, clock: Any = None, files: Any = None, **given: Any
 ) -> AsyncIterator[tuple[Node, Wire]]:
-    """A node that looks all the time, by a clock that stands at the records' own time."""
+    """A node that checks very often, with its clock stopped at the records' timestamp."""
     settings = {**QUICK, **given}
     clock = clock or MovedClock(RECORDS_MS)
     async with running_node(folder, clock=clock, files=files, **settings) as node, await Wire.to(node) as wire:
@@ -52,13 +52,13 @@ def log_start(node: Node, partition: int = 0) -> int:
 
 
 async def rounds() -> None:
-    """Let the loop come round a few times."""
+    """Let the monitor loop run a few times."""
     for _ in range(20):
         await asyncio.sleep(QUICK["monitor_check_ms"] / 1000)
 
 
 async def segments(node: Node, wire: Wire, count: int, *, size: int = 1) -> None:
-    """Produce so many records, each into a segment of its own."""
+    """Produce ``count`` records, each in its own segment."""
     for number in range(count):
         await put(wire, size=size)
         await until(lambda: node.image.topics_by_name["t"].partitions[0].open.id == number + 2)  # noqa: B023
@@ -79,7 +79,7 @@ def test_every_partition_that_is_due_is_sealed_however_many_there_are(
     asyncio.run(scenario())
 
 
-def test_segments_go_when_they_are_old_and_the_open_one_is_sealed_in_time_for_that(tmp_path: Path) -> None:
+def test_retention_deletes_old_segments_including_the_open_one(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS)
         async with a_node(tmp_path, clock=clock) as (node, wire):
@@ -101,8 +101,8 @@ def test_segments_go_when_they_are_old_and_the_open_one_is_sealed_in_time_for_th
     asyncio.run(scenario())
 
 
-def test_records_that_are_past_their_time_as_they_come_go_soon(tmp_path: Path) -> None:
-    """Their segment isn't kept open until it is as old as they are: Kafka's isn't either."""
+def test_records_that_arrive_already_old_are_deleted_promptly(tmp_path: Path) -> None:
+    """As in Kafka, the age of the records counts, not how long their segment has been open."""
 
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS + 10 * DAY_MS)
@@ -118,7 +118,7 @@ def test_records_that_are_past_their_time_as_they_come_go_soon(tmp_path: Path) -
     asyncio.run(scenario())
 
 
-def test_segments_without_timestamps_go_by_the_age_of_their_files(tmp_path: Path) -> None:
+def test_segments_without_timestamps_expire_by_file_age(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
@@ -138,20 +138,20 @@ def test_segments_without_timestamps_go_by_the_age_of_their_files(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_the_oldest_segments_go_when_there_is_too_much(tmp_path: Path) -> None:
+def test_retention_bytes_deletes_the_oldest_segments(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t", walrus_segment_entries="1", retention_bytes="3500")
             await segments(node, wire, 8, size=1000)
             await until(lambda: log_start(node) == 8 - 4)
             await rounds()
-            assert log_start(node) == 8 - 4, "less would be less than is to be kept"
+            assert log_start(node) == 8 - 4, "deleting another segment would go below retention.bytes"
             assert len(sealed_of(node, "t")) == 4
 
     asyncio.run(scenario())
 
 
-def test_files_of_what_retention_removed_go_too(tmp_path: Path) -> None:
+def test_retention_deletes_the_segment_files(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock(RECORDS_MS)
         async with a_node(tmp_path, clock=clock) as (node, wire):
@@ -168,7 +168,7 @@ def test_files_of_what_retention_removed_go_too(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_segment_whose_records_were_all_deleted_while_it_was_open_goes_once_it_is_sealed(tmp_path: Path) -> None:
+def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             topic_id = await create_topic(wire, "t", retention_ms="-1")
@@ -198,7 +198,7 @@ def test_a_topic_without_limits_loses_nothing(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_changed_setting_counts_from_the_next_look_on(tmp_path: Path) -> None:
+def test_a_config_change_applies_at_the_next_check(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as (node, wire):
             await create_topic(wire, "t")
@@ -212,9 +212,7 @@ def test_a_changed_setting_counts_from_the_next_look_on(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_retention_that_the_metadata_log_refuses_is_tried_again_at_the_next_look(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_retention_is_retried_after_the_metadata_log_fails(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         clock, disk = MovedClock(RECORDS_MS), CrashDisk(tmp_path)
         async with a_node(tmp_path, clock=clock, files=disk) as (node, wire):
@@ -229,7 +227,7 @@ def test_retention_that_the_metadata_log_refuses_is_tried_again_at_the_next_look
     asyncio.run(scenario())
 
 
-def test_a_defect_in_one_round_doesnt_end_the_loop(
+def test_the_monitor_survives_an_unexpected_exception(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:

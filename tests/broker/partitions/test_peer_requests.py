@@ -1,4 +1,4 @@
-"""What other nodes ask of this one is checked, whoever asks."""
+"""Segment requests from other nodes are always validated."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from walrusmq.segments.log.producers import encode_snapshot
 PEER = Peer(2, 0, bytes(16), Purpose.REPLICATION, 0, is_proven=False)
 
 
-def test_an_offered_segment_that_cannot_be_the_next_one_is_refused_and_leaves_no_files(tmp_path: Path) -> None:
+def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             topic_id = await create_topic(wire, "t")

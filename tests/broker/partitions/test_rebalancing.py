@@ -25,7 +25,7 @@ def moved(*nodes: Node) -> int:
 
 
 async def looks(count: int) -> None:
-    """Let the controller look so many times."""
+    """Let the controller check the balance ``count`` times."""
     await asyncio.sleep(count * QUICK["monitor_check_ms"] / 1000)
 
 
@@ -58,7 +58,7 @@ class FullDisk(OsFiles):
         return 0
 
 
-def test_a_node_without_room_is_asked_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_with_a_full_disk_is_only_asked_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
             await create_topic(wire, "idle", 6)

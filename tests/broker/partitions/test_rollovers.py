@@ -1,4 +1,4 @@
-"""Rollovers on a whole node: what was acknowledged is what can be read, whoever writes and reads meanwhile."""
+"""Rollovers on a real node: exactly the acknowledged records can be read, even with concurrent clients."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ MIB = 1 << 20
 
 
 async def put(wire: Wire, *values: bytes, acks: int = -1) -> int:
-    """Produce one batch to ``t``; its base offset."""
+    """Produce one batch to ``t`` and return its base offset."""
     part = only_partition(await wire.ask(produce("t", batch_of(*values), acks=acks), 9))
     assert part.error_code == 0, part.error_message
     offset: int = part.base_offset
@@ -36,7 +36,7 @@ async def put(wire: Wire, *values: bytes, acks: int = -1) -> int:
 
 
 async def write_much(node: Node, number: int) -> dict[int, bytes]:
-    """One producer with many requests in flight: what was acknowledged, by offset, in the order of sending."""
+    """Produce with many requests in flight. Return the acknowledged values by offset, in the order sent."""
     values: Iterator[bytes] = (b"%d-%d" % (number, count) for count in itertools.count())
     batches = [list(itertools.islice(values, 1 + (number + count) % 7)) for count in range(REQUESTS_EACH)]
     acknowledged: dict[int, bytes] = {}
@@ -56,7 +56,7 @@ async def write_much(node: Node, number: int) -> dict[int, bytes]:
 
 @pytest.mark.parametrize("monitor_check_ms", [1, NEVER_MS])
 @pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
-def test_32_producers_over_tiny_segments_lose_and_double_nothing(
+def test_32_producers_on_tiny_segments_lose_and_duplicate_nothing(
     tmp_path: Path, fsync: str, monitor_check_ms: int
 ) -> None:
     async def scenario() -> None:
@@ -81,7 +81,7 @@ def test_32_producers_over_tiny_segments_lose_and_double_nothing(
     asyncio.run(scenario())
 
 
-def test_the_append_that_passes_twice_the_entries_rolls_over_without_the_monitor(tmp_path: Path) -> None:
+def test_an_append_rolls_over_at_twice_the_entry_limit_without_the_monitor(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, monitor_check_ms=NEVER_MS) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", walrus_segment_entries="10")
@@ -97,7 +97,7 @@ def test_the_append_that_passes_twice_the_entries_rolls_over_without_the_monitor
     asyncio.run(scenario())
 
 
-def test_the_monitor_rolls_over_at_once_the_entries(tmp_path: Path) -> None:
+def test_the_monitor_rolls_over_at_the_entry_limit(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, monitor_check_ms=5) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", walrus_segment_entries="10")
@@ -113,7 +113,7 @@ def test_the_monitor_rolls_over_at_once_the_entries(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_segments_roll_over_by_their_bytes(tmp_path: Path) -> None:
+def test_segments_roll_over_by_size(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, monitor_check_ms=NEVER_MS) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", segment_bytes=str(MIB))
@@ -129,7 +129,7 @@ def test_segments_roll_over_by_their_bytes(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_segments_roll_over_by_their_age_unless_they_are_empty(tmp_path: Path) -> None:
+def test_segments_roll_over_by_age_unless_they_are_empty(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = MovedClock()
         async with running_node(tmp_path, clock=clock, monitor_check_ms=2) as node, await Wire.to(node) as wire:
@@ -170,7 +170,7 @@ def test_a_consumer_at_the_end_gets_every_record_once_while_segments_roll(tmp_pa
     asyncio.run(scenario())
 
 
-def test_a_fetch_that_waits_across_a_rollover_gets_the_first_of_the_next_segment(tmp_path: Path) -> None:
+def test_a_waiting_fetch_gets_the_first_record_after_a_rollover(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as reader:
             await create_topic(wire, "t")
@@ -201,7 +201,7 @@ def test_a_rollover_proposed_twice_seals_once(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_batch_that_waited_for_a_rollover_too_long_is_not_written_after_all(tmp_path: Path) -> None:
+def test_a_batch_that_times_out_during_a_rollover_is_not_written(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -217,7 +217,7 @@ def test_a_batch_that_waited_for_a_rollover_too_long_is_not_written_after_all(tm
     asyncio.run(scenario())
 
 
-def test_a_client_that_leaves_while_its_batch_waits_harms_nothing(tmp_path: Path) -> None:
+def test_a_waiting_batch_is_stored_even_if_its_client_disconnects(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -235,13 +235,13 @@ def test_a_client_that_leaves_while_its_batch_waits_harms_nothing(tmp_path: Path
     asyncio.run(scenario())
 
 
-def test_a_topic_deleted_during_a_rollover_takes_it_along_and_tells_who_waits(tmp_path: Path) -> None:
+def test_deleting_a_topic_during_a_rollover_answers_waiting_producers(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as producer:
             await create_topic(wire, "t")
             await put(wire, b"0")
             partition = node.led.by_name["t"][0]
-            partition.stop()  # as a rollover does first; the batch is then held for its end
+            partition.stop()  # as a rollover does first; the batch then waits for it to finish
             producer.send(produce("t", batch_of(b"1")), 9)
             await until(lambda: node.store.appends.waiting_bytes)
             deleted = asyncio.create_task(

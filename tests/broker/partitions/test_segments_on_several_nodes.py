@@ -1,4 +1,4 @@
-"""A partition whose segments lie on several nodes: where the next one opens, what stays where, and where epochs end."""
+"""A partition with segments on several nodes: where the next one opens, who keeps what, and where epochs end."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class FullDisk(OsFiles):
         return 0
 
 
-def test_epochs_end_with_a_leaders_run_and_each_node_keeps_only_what_it_holds(tmp_path: Path) -> None:
+def test_epochs_end_when_the_leader_changes_and_each_node_keeps_only_its_segments(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t")
@@ -60,7 +60,7 @@ def test_epochs_end_with_a_leaders_run_and_each_node_keeps_only_what_it_holds(tm
     asyncio.run(scenario())
 
 
-def test_a_node_without_room_on_its_disk_is_passed_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_with_a_full_disk_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t")
@@ -75,7 +75,7 @@ def test_a_node_without_room_on_its_disk_is_passed_over(tmp_path: Path, monkeypa
     asyncio.run(scenario())
 
 
-def test_old_segments_go_though_nobody_uses_the_partition_since_another_node_leads_it(tmp_path: Path) -> None:
+def test_retention_applies_to_a_partition_that_is_idle_since_its_leader_changed(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path, monitor_check_ms=20, log_retention_check_interval_ms=20) as nodes:
             async with await Wire.to(nodes[0]) as wire:
@@ -92,7 +92,7 @@ def test_old_segments_go_though_nobody_uses_the_partition_since_another_node_lea
     asyncio.run(scenario())
 
 
-def test_a_node_that_was_away_removes_what_was_deleted_meanwhile(tmp_path: Path) -> None:
+def test_a_restarted_node_removes_segments_that_were_deleted_while_it_was_down(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
             topic_id = await create_topic(wire, "t")

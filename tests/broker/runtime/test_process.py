@@ -1,4 +1,4 @@
-"""What serve sets for its whole process. Each in a process of its own: it can't be taken back."""
+"""The process-wide settings of ``serve``. They can't be undone, so the tests use subprocesses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def output_of(code: str) -> str:
     return done.stdout.strip()
 
 
-def test_the_file_limit_is_raised_to_the_hard_one() -> None:
+def test_the_file_limit_is_raised_to_the_hard_limit() -> None:
     code = """
 import resource
 from walrusmq.broker.runtime.process import raise_file_limit
@@ -62,7 +62,7 @@ else:
     assert output_of(code) == "True"
 
 
-def test_full_collections_look_at_what_is_new_and_at_everything_after_lasting_growth() -> None:
+def test_full_collections_only_scan_old_objects_after_sustained_growth() -> None:
     code = """
 import gc, weakref
 from walrusmq.broker.runtime import process
@@ -98,7 +98,7 @@ def test_buffers_fit_the_memory_limit_of_a_container(
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
-def test_the_memory_of_a_burst_goes_back_to_the_system() -> None:
+def test_memory_is_returned_to_the_system_after_a_burst() -> None:
     code = """
 from walrusmq.broker.runtime.process import keep_freed_memory, return_freed_memory
 def resident_kb():

@@ -1,4 +1,4 @@
-"""A store that many fill, and that none of them can fill for the others."""
+"""A shared capacity that no single owner can use up."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ CAPACITY = 1000
 
 
 def taken(shares: Shares, owner: str, amount: int = 1) -> int:
-    """What an owner gets that takes all it can."""
+    """Take as much as the owner is allowed, and return the amount."""
     count = 0
     while shares.has_room(owner, amount):
         shares.take(owner, amount)
@@ -19,13 +19,13 @@ def taken(shares: Shares, owner: str, amount: int = 1) -> int:
     return count
 
 
-def test_each_that_takes_all_it_can_leaves_half_to_the_next() -> None:
+def test_each_greedy_owner_leaves_half_for_the_next() -> None:
     shares = Shares(CAPACITY)
     assert [taken(shares, owner) for owner in "abcd"] == [500, 250, 125, 62]
     assert taken(shares, "a") == 0
 
 
-def test_who_gives_back_makes_room_for_all() -> None:
+def test_released_capacity_is_available_to_others() -> None:
     shares = Shares(CAPACITY)
     taken(shares, "a")
     taken(shares, "b")
@@ -36,7 +36,7 @@ def test_who_gives_back_makes_room_for_all() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(1, 400)), max_size=50))
-def test_it_is_never_overfull_and_there_is_always_room_for_somebody_new(wishes: list[tuple[str, int]]) -> None:
+def test_there_is_always_room_for_a_new_owner(wishes: list[tuple[str, int]]) -> None:
     shares = Shares(CAPACITY)
     for owner, amount in wishes:
         if shares.has_room(owner, amount):

@@ -1,4 +1,4 @@
-"""Which addresses others can use, and sockets within one machine."""
+"""Finding an address that other nodes can reach, and tuning local sockets."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from walrusmq.broker.runtime.sockets import UNPACED, farthest, is_loopback, is_w
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", ""])
-def test_all_addresses_of_a_machine_are_none_for_others(host: str) -> None:
+def test_wildcard_addresses_are_recognised(host: str) -> None:
     assert is_wildcard((host, 9093))
 
 
-def test_an_address_stays_as_it_is() -> None:
+def test_a_specific_address_is_kept() -> None:
     assert reachable(("10.1.2.3", 9093), ("127.0.0.1", 9093)) == ("10.1.2.3", 9093)
 
 
-def test_for_a_wildcard_it_is_the_one_on_the_way_to_the_other() -> None:
+def test_a_wildcard_becomes_the_address_that_routes_to_the_peer() -> None:
     assert reachable(("0.0.0.0", 9093), ("127.0.0.1", 1)) == ("127.0.0.1", 9093)
 
 
-def test_without_a_way_to_anybody_a_wildcard_stays() -> None:
+def test_a_wildcard_is_kept_if_there_is_no_route() -> None:
     assert reachable(("0.0.0.0", 9093), None) == ("0.0.0.0", 9093)
     assert reachable(("0.0.0.0", 9093), ("no such host.", 1)) == ("0.0.0.0", 9093)
 
 
-def test_a_node_on_another_machine_counts_before_one_on_this() -> None:
+def test_a_remote_peer_is_preferred_to_a_local_one() -> None:
     assert farthest([("127.0.0.1", 1), ("0.0.0.0", 2), ("192.0.2.7", 3), ("192.0.2.8", 4)]) == ("192.0.2.7", 3)
     assert farthest([("0.0.0.0", 2), ("127.0.0.1", 1)]) == ("127.0.0.1", 1)
     assert farthest([("::", 2)]) is None
@@ -48,12 +48,12 @@ def test_a_node_on_another_machine_counts_before_one_on_this() -> None:
         ("", False),
     ],
 )
-def test_own_addresses_are_known(host: str, is_own: bool) -> None:
+def test_loopback_addresses_are_recognised(host: str, is_own: bool) -> None:
     assert is_loopback(host) is is_own
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a connection choose")
-def test_connections_within_the_machine_are_not_paced(tmp_path: Path) -> None:
+def test_local_connections_are_not_paced(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node):
             await until(lambda: bool(node.listener.connections))
@@ -65,6 +65,6 @@ def test_connections_within_the_machine_are_not_paced(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_system_that_does_not_leave_the_choice_keeps_its_own() -> None:
+def test_a_failure_to_disable_pacing_is_ignored() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as no_tcp:
         send_unpaced(no_tcp)

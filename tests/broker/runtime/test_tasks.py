@@ -1,4 +1,4 @@
-"""Work that many ask for is done once."""
+"""Concurrent callers share one run of the same work."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from walrusmq.broker.runtime.tasks import SharedWork
 
 
 class Work:
-    """Counts how often it is begun; goes on when it is let."""
+    """Counts its runs, and finishes when the test allows it."""
 
     def __init__(self, error: Exception | None = None) -> None:
         self.begun = 0
@@ -31,7 +31,7 @@ def run(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
     asyncio.run(scenario())
 
 
-def test_all_who_ask_meanwhile_get_one_outcome_and_the_next_one_another() -> None:
+def test_concurrent_callers_share_a_result_and_a_later_one_gets_a_new_one() -> None:
     async def scenario() -> None:
         shared, work = SharedWork(), Work()
         asking = [asyncio.create_task(shared.outcome("a", work)) for _ in range(5)]
@@ -47,7 +47,7 @@ def test_all_who_ask_meanwhile_get_one_outcome_and_the_next_one_another() -> Non
     run(scenario)
 
 
-def test_who_gives_up_doesnt_end_it_for_others() -> None:
+def test_cancelling_one_caller_does_not_affect_the_others() -> None:
     async def scenario() -> None:
         shared, work = SharedWork(), Work()
         impatient = asyncio.create_task(shared.outcome("a", work))
@@ -62,7 +62,7 @@ def test_who_gives_up_doesnt_end_it_for_others() -> None:
     run(scenario)
 
 
-def test_an_error_is_everybodys_and_the_next_one_begins_anew() -> None:
+def test_all_callers_get_the_error_and_the_next_call_starts_again() -> None:
     async def scenario() -> None:
         shared, failing = SharedWork(), Work(ValueError("no"))
         asking = [asyncio.create_task(shared.outcome("a", failing)) for _ in range(2)]

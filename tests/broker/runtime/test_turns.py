@@ -1,4 +1,4 @@
-"""Long work pauses, and all long work together takes one turn of the loop at a time."""
+"""Long-running work yields, and only one slice of it runs per event loop iteration."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def _each_step_takes_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(turns, "perf_counter", lambda: next(seconds))
 
 
-def test_of_all_long_work_one_piece_goes_on_in_each_turn_of_the_loop() -> None:
+def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
     done: list[str] = []
 
     async def work(name: str, shared: Turns) -> None:
@@ -37,7 +37,7 @@ def test_of_all_long_work_one_piece_goes_on_in_each_turn_of_the_loop() -> None:
     assert done == ["a0", "b0", "c0", "a1", "b1", "c1", "a2", "b2", "c2"]
 
 
-def test_work_that_was_given_up_holds_up_no_other() -> None:
+def test_cancelled_work_does_not_block_other_work() -> None:
     async def scenario() -> None:
         shared = Turns()
         given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
@@ -49,7 +49,7 @@ def test_work_that_was_given_up_holds_up_no_other() -> None:
     asyncio.run(scenario())
 
 
-def test_steps_are_done_to_the_end_and_give_their_result() -> None:
+def test_a_generator_runs_to_completion_and_returns_its_result() -> None:
     def steps() -> Generator[None, None, str]:
         yield
         yield

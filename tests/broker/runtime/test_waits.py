@@ -1,4 +1,4 @@
-"""Deadlines of many waits, and one timer for those of all groups."""
+"""Deadlines for waiting requests, and the one timer that all groups share."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_earlier_deadlines_expire_first() -> None:
     assert expired == ["early", "late"]
 
 
-def test_a_stop_expires_all_even_those_that_are_added_meanwhile() -> None:
+def test_expire_all_includes_waits_that_its_callbacks_add() -> None:
     deadlines, expired = Deadlines(), []
     deadlines.add("a", 9.0, lambda: deadlines.add("b", 99.0, lambda: expired.append("b")) and None)
     deadlines.expire_all()
@@ -47,7 +47,7 @@ def test_a_stop_expires_all_even_those_that_are_added_meanwhile() -> None:
 
 
 class Bench:
-    """Alarms on a clock that is moved; the event loop's timers still wait in real time."""
+    """Alarms on a manual clock. The event loop's timers still use real time."""
 
     def __init__(self) -> None:
         self.now_ms = 1_000_000
@@ -61,7 +61,7 @@ class Bench:
         self.on_ring(group_id)
 
 
-def test_deadlines_ring_in_their_order() -> None:
+def test_alarms_ring_in_deadline_order() -> None:
     async def scenario() -> None:
         bench = Bench()
         for group_id, after_ms in (("late", 3), ("soon", 1), ("later", 10_000), ("now", 0)):
@@ -92,7 +92,7 @@ def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch
     asyncio.run(scenario())
 
 
-def test_many_that_ring_at_once_do_so_in_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_simultaneous_alarms_are_spread_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         monkeypatch.setattr(waits, "TURN_S", 0)
         bench = Bench()
@@ -120,7 +120,7 @@ def test_only_the_earliest_deadline_of_a_group_rings() -> None:
     asyncio.run(scenario())
 
 
-def test_a_group_may_arm_the_next_deadline_while_it_is_told_of_one() -> None:
+def test_a_callback_can_arm_the_next_alarm() -> None:
     async def scenario() -> None:
         bench = Bench()
 
@@ -158,7 +158,7 @@ def test_a_group_that_fails_does_not_keep_the_others_from_ringing() -> None:
 
 
 @pytest.mark.parametrize("ending", ["forget", "stop"])
-def test_what_is_no_more_does_not_ring(ending: str) -> None:
+def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
     async def scenario() -> None:
         bench = Bench()
         bench.alarms.arm("g", bench.now_ms)

@@ -1,4 +1,4 @@
-"""What one client may do to a node, and what it may not."""
+"""Client connections: ordering, framing and limits."""
 
 import asyncio
 import contextlib
@@ -33,7 +33,7 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-def test_pipelined_requests_are_answered_in_their_order(tmp_path: Path) -> None:
+def test_pipelined_requests_are_answered_in_order(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
@@ -73,7 +73,7 @@ def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_frame_may_come_byte_by_byte_and_in_any_pieces(tmp_path: Path) -> None:
+def test_frames_can_arrive_in_pieces_of_any_size(tmp_path: Path) -> None:
     async def scenario() -> None:
         chance = random.Random(7)
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
@@ -122,7 +122,7 @@ def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_
         (struct.pack(">ihhih", 10, 0, 1, 1, -1), "Produce v1 isn't served here, only v3 to v13: update the client"),
     ],
 )
-def test_what_is_no_request_closes_its_connection_with_one_line(
+def test_an_invalid_frame_closes_the_connection_with_one_log_line(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, sent: bytes, looks_like: str
 ) -> None:
     async def scenario() -> None:
@@ -137,8 +137,8 @@ def test_what_is_no_request_closes_its_connection_with_one_line(
     asyncio.run(scenario())
 
 
-def test_a_large_frame_that_is_refused_smuggles_nothing_in(tmp_path: Path) -> None:
-    """original.md: a frame inside of an oversized payload was carried out."""
+def test_an_oversized_frame_cannot_smuggle_in_a_request(tmp_path: Path) -> None:
+    """A frame inside the payload of an oversized frame must not be executed."""
 
     async def scenario() -> None:
         async with running_node(tmp_path, socket_request_max_bytes=4096) as node, await Wire.to(node) as wire:
@@ -153,7 +153,7 @@ def test_a_large_frame_that_is_refused_smuggles_nothing_in(tmp_path: Path) -> No
     asyncio.run(scenario())
 
 
-def test_a_client_that_never_reads_is_read_no_further_and_disturbs_nobody(tmp_path: Path) -> None:
+def test_a_client_that_never_reads_is_paused_and_does_not_affect_others(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as deaf:
             await create_topic(wire, "t")
@@ -170,7 +170,7 @@ def test_a_client_that_never_reads_is_read_no_further_and_disturbs_nobody(tmp_pa
     asyncio.run(scenario())
 
 
-def test_an_announced_frame_costs_no_memory_until_it_comes(tmp_path: Path) -> None:
+def test_a_frame_is_not_allocated_in_full_before_it_arrives(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             wires = [await Wire.to(node) for _ in range(50)]
@@ -185,9 +185,7 @@ def test_an_announced_frame_costs_no_memory_until_it_comes(tmp_path: Path) -> No
     asyncio.run(scenario())
 
 
-def test_a_request_that_is_begun_and_not_finished_is_dropped_in_time(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_an_incomplete_request_times_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, connections_max_idle_ms=300) as node, await Wire.to(node) as slow:
             slow.writer.write(struct.pack(">i", 1000))
@@ -205,7 +203,7 @@ def test_a_request_that_is_begun_and_not_finished_is_dropped_in_time(
     asyncio.run(scenario())
 
 
-def test_an_idle_connection_is_closed_without_a_word(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_idle_connection_is_closed_without_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, connections_max_idle_ms=200) as node, await Wire.to(node) as wire:
             assert await wire.is_closed_by_peer()
@@ -214,7 +212,7 @@ def test_an_idle_connection_is_closed_without_a_word(tmp_path: Path, caplog: pyt
     asyncio.run(scenario())
 
 
-def test_connections_of_one_address_are_limited_too(tmp_path: Path) -> None:
+def test_connections_per_address_are_limited(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, max_connections_per_ip=1) as node, await Wire.to(node) as first:
             await first.ask(HELLO, 3)
@@ -225,7 +223,7 @@ def test_connections_of_one_address_are_limited_too(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_memory_for_half_received_requests_is_bounded_and_small_requests_go_on(tmp_path: Path) -> None:
+def test_memory_for_partial_requests_is_limited_and_small_requests_still_work(tmp_path: Path) -> None:
     async def scenario() -> None:
         limit = 4 << 20
         async with running_node(tmp_path, max_buffered_bytes=limit) as node:
@@ -242,7 +240,7 @@ def test_memory_for_half_received_requests_is_bounded_and_small_requests_go_on(t
 
 
 @pytest.mark.parametrize("limit", ["max_unanswered_requests", "max_unanswered_bytes"])
-def test_more_than_may_be_unanswered_waits_its_turn(tmp_path: Path, limit: str) -> None:
+def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: str) -> None:
     async def scenario() -> None:
         batches = [batch_of(b"%02d" % number) for number in range(20)]
         of_two = {"max_unanswered_requests": 2, "max_unanswered_bytes": len(batches[0]) * 2}[limit]
@@ -260,7 +258,7 @@ def test_more_than_may_be_unanswered_waits_its_turn(tmp_path: Path, limit: str) 
     asyncio.run(scenario())
 
 
-def test_random_bytes_never_hurt(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         chance = random.Random(11)
         async with running_node(tmp_path) as node:
@@ -289,7 +287,7 @@ def test_a_client_that_leaves_while_its_fetch_waits_leaves_nothing_behind(tmp_pa
 
 
 @pytest.mark.parametrize("in_flight", [1, 5])
-def test_a_client_that_resets_while_much_is_on_its_way_to_it_disturbs_nobody(
+def test_a_reset_during_a_large_response_does_not_affect_other_clients(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, in_flight: int
 ) -> None:
     async def scenario() -> None:
@@ -317,7 +315,7 @@ def test_a_client_that_resets_while_much_is_on_its_way_to_it_disturbs_nobody(
     ("call", "record_bytes"),
     [("write", 10), ("write", 500_000), ("pread", 10), ("pread", 20_000), ("sendfile", 500_000)],
 )
-def test_whatever_fails_while_an_answer_is_sent_costs_its_connection_and_no_more(
+def test_a_send_failure_only_closes_its_own_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, call: str, record_bytes: int
 ) -> None:
     if call == "sendfile" and not HAS_SENDFILE:

@@ -1,4 +1,4 @@
-"""From frames to handlers and back: what happens to requests whatever their handlers do."""
+"""Dispatching frames to handlers: the behaviour that all request types share."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def answers_nonsense_later(request: Any, context: Any) -> Any:
 
 
 @pytest.mark.parametrize("handler", [fails, fails_later, answers_nonsense, answers_nonsense_later])
-def test_a_defect_of_a_handler_costs_its_connection_and_is_in_the_log(
+def test_a_handler_bug_closes_the_connection_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, handler: Any
 ) -> None:
     async def scenario() -> None:
@@ -70,7 +70,7 @@ def test_a_defect_of_a_handler_costs_its_connection_and_is_in_the_log(
             wire.send(HELLO, 3)
             wire.send(ASKED, VERSION)
             wire.send(HELLO, 3)
-            assert (await wire.receive(HELLO, 3)).error_code == 0, "earlier answers still leave"
+            assert (await wire.receive(HELLO, 3)).error_code == 0, "earlier responses are still sent"
             assert await wire.is_closed_by_peer()
             assert (await other.ask(HELLO, 3)).error_code == 0
         (record,) = [record for record in caplog.records if record.exc_info]
@@ -79,9 +79,7 @@ def test_a_defect_of_a_handler_costs_its_connection_and_is_in_the_log(
     asyncio.run(scenario())
 
 
-def test_answers_leave_in_the_order_of_requests_whenever_they_are_ready(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_responses_are_sent_in_request_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         waiting: list[Deferred] = []
 
@@ -120,7 +118,7 @@ def test_versions_and_client_ids_may_change_from_request_to_request(tmp_path: Pa
     asyncio.run(scenario())
 
 
-def test_the_correlation_id_comes_back_whatever_it_is(tmp_path: Path) -> None:
+def test_any_correlation_id_is_echoed(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             for correlation_id in (0, 1, -1, 2**31 - 1, -(2**31)):
@@ -131,7 +129,7 @@ def test_the_correlation_id_comes_back_whatever_it_is(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_an_api_versions_request_from_the_future_gets_the_known_range_in_the_oldest_form(tmp_path: Path) -> None:
+def test_a_too_new_api_versions_request_gets_the_supported_range_in_version_0(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             wire.writer.write(struct.pack(">ihhihb", 11, 18, 99, 7, -1, 0))
@@ -144,7 +142,7 @@ def test_an_api_versions_request_from_the_future_gets_the_known_range_in_the_old
     asyncio.run(scenario())
 
 
-def test_a_stop_waits_for_running_handlers_and_gives_up_in_time(
+def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.broker.node.STOP_GRACE_S", 0.2)
@@ -192,7 +190,7 @@ def test_requests_are_counted_by_api(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("api", INTERNAL_API_BY_KEY.values(), ids=lambda api: api.name)
-def test_what_nodes_say_to_each_other_is_not_served_to_clients(
+def test_internal_apis_are_not_served_to_clients(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, api: InternalApi
 ) -> None:
     async def scenario() -> None:
@@ -205,7 +203,7 @@ def test_what_nodes_say_to_each_other_is_not_served_to_clients(
     assert f"unknown api key {api.key}, which nodes use among themselves: join must name internal.listen" in caplog.text
 
 
-def test_a_handler_that_cant_be_loaded_costs_the_connection_and_the_log_says_why(
+def test_a_handler_that_fails_to_load_closes_the_connection_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     failures = [OSError(errno.EMFILE, os.strerror(errno.EMFILE))]

@@ -21,7 +21,7 @@ def counted(response: object) -> dict[tuple[int, int], int]:
     return metrics.request_errors
 
 
-def test_an_answers_own_error_is_counted() -> None:
+def test_a_top_level_error_is_counted() -> None:
     assert counted(DescribeClusterResponse(error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE)) == {(7, 115): 1}
 
 

@@ -1,4 +1,4 @@
-"""The HTTP port: what it understands, what it refuses, and that nobody can hold it up."""
+"""The HTTP port: parsing, errors, and limits that keep any client from blocking it."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def run(scenario: Callable[[], Awaitable[None]]) -> None:
 
 
 async def exchange(server: HttpServer, sent: bytes) -> bytes:
-    """Everything that the server answers to ``sent`` until it closes."""
+    """Send bytes, and return everything that the server sends until it closes."""
     reader, writer = await asyncio.open_connection(*server.address)
     writer.write(sent)
     answer = await reader.read()
@@ -101,7 +101,7 @@ def test_headers_are_read_in_lower_case_and_repeated_ones_joined() -> None:
         (b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked", False),
     ],
 )
-def test_a_connection_is_kept_as_the_version_and_the_headers_say(head: bytes, keeps_alive: bool) -> None:
+def test_keep_alive_depends_on_the_version_and_headers(head: bytes, keeps_alive: bool) -> None:
     assert parse_head(head).keeps_alive is keeps_alive
 
 
@@ -117,14 +117,14 @@ def test_a_connection_is_kept_as_the_version_and_the_headers_say(head: bytes, ke
         (b"PRI * HTTP/2.0", 505),
     ],
 )
-def test_a_head_that_breaks_the_grammar_is_refused(head: bytes, status: int) -> None:
+def test_a_malformed_head_is_rejected(head: bytes, status: int) -> None:
     with pytest.raises(BadHttpRequest) as refusal:
         parse_head(head)
     assert refusal.value.status == status
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_request_or_a_named_refusal(head: bytes) -> None:
+def test_arbitrary_bytes_parse_or_raise_bad_http_request(head: bytes) -> None:
     with suppress(BadHttpRequest):
         assert isinstance(parse_head(head), HttpRequest)
 
@@ -172,7 +172,7 @@ def test_health_is_ok_while_the_loop_runs() -> None:
     run(scenario)
 
 
-def test_readiness_follows_the_reasons() -> None:
+def test_readyz_lists_the_reasons_until_there_are_none() -> None:
     async def scenario() -> None:
         reasons: list[str] = ["disk full on /data", "no quorum"]
         async with serving(lambda: reasons) as server:
@@ -185,7 +185,7 @@ def test_readiness_follows_the_reasons() -> None:
     run(scenario)
 
 
-def test_an_unknown_path_is_404_and_names_those_there_are() -> None:
+def test_an_unknown_path_gets_404_with_the_known_paths() -> None:
     async def scenario() -> None:
         async with serving() as server:
             answer = await exchange(server, closing("/nothing"))
@@ -195,7 +195,7 @@ def test_an_unknown_path_is_404_and_names_those_there_are() -> None:
     run(scenario)
 
 
-def test_another_method_is_405_with_those_allowed() -> None:
+def test_an_unsupported_method_gets_405_with_an_allow_header() -> None:
     async def scenario() -> None:
         async with serving() as server:
             answer = await exchange(server, closing("/metrics", "DELETE"))
@@ -228,7 +228,7 @@ def test_a_connection_serves_one_request_after_another() -> None:
     run(scenario)
 
 
-def test_pipelined_requests_are_answered_in_their_order() -> None:
+def test_pipelined_requests_are_answered_in_order() -> None:
     async def scenario() -> None:
         async with serving() as server:
             answer = await exchange(server, GET + b"\r\n" + GET + closing("/readyz"))
@@ -250,7 +250,7 @@ def test_a_request_may_come_byte_by_byte() -> None:
     run(scenario)
 
 
-def test_a_client_that_ends_its_half_still_gets_its_answer() -> None:
+def test_a_half_closed_connection_still_gets_its_response() -> None:
     async def scenario() -> None:
         async with serving() as server:
             reader, writer = await asyncio.open_connection(*server.address)
@@ -263,7 +263,7 @@ def test_a_client_that_ends_its_half_still_gets_its_answer() -> None:
 
 
 @pytest.mark.parametrize("sent", [b"\x00\x00\x00\x12garbage", b"\x16\x03\x01\x02", b"GET / HTTP/9\r\n\r\n"])
-def test_garbage_is_told_so_and_closed(sent: bytes) -> None:
+def test_garbage_gets_400_and_is_disconnected(sent: bytes) -> None:
     async def scenario() -> None:
         async with serving() as server:
             assert (await exchange(server, sent)).startswith(b"HTTP/1.1 400 ")
@@ -302,7 +302,7 @@ def test_probes_are_answered_however_many_others_hold_connections(said: bytes) -
         async with serving() as server:
             held = []
             for _ in range(5):
-                # without a turn of the loop between them: all are accepted in one
+                # the loop doesn't run in between, so all are accepted in one iteration
                 crowd = [socket.create_connection(server.address) for _ in range(MAX_CONNECTIONS)]
                 for each in crowd:
                     each.sendall(said)
@@ -315,7 +315,7 @@ def test_probes_are_answered_however_many_others_hold_connections(said: bytes) -
     run(scenario)
 
 
-def test_of_connections_past_the_limit_those_that_were_silent_longest_give_way() -> None:
+def test_the_longest_idle_connection_is_closed_at_the_limit() -> None:
     async def scenario() -> None:
         async with serving() as server:
             scraper, silent, *_ = [await asyncio.open_connection(*server.address) for _ in range(MAX_CONNECTIONS)]
@@ -329,7 +329,7 @@ def test_of_connections_past_the_limit_those_that_were_silent_longest_give_way()
     run(scenario)
 
 
-def test_while_all_connections_wait_for_answers_more_are_told_so() -> None:
+def test_new_connections_get_503_while_all_others_are_busy() -> None:
     async def scenario() -> None:
         all_wait, release = asyncio.Barrier(MAX_CONNECTIONS + 1), asyncio.Event()
 
@@ -397,7 +397,7 @@ def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     run(scenario)
 
 
-def test_a_page_that_fails_is_500_and_logged(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_page_returns_500_and_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     async def broken(request: HttpRequest) -> HttpResponse:
         raise RuntimeError("the gauge broke")
 
@@ -427,7 +427,7 @@ def test_stopping_drops_open_connections_and_leaves_no_task() -> None:
     run(scenario)
 
 
-def test_a_client_that_goes_while_it_is_answered_leaves_nothing_behind(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_client_that_disconnects_before_its_response_leaves_nothing_behind(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         client = socket.socket()
 
@@ -444,7 +444,7 @@ def test_a_client_that_goes_while_it_is_answered_leaves_nothing_behind(caplog: p
         await server.stop()
 
     run(scenario)
-    gc.collect()  # asyncio tells of a lost exception when its task goes
+    gc.collect()  # asyncio logs an unretrieved exception when its task is collected
     assert caplog.text == ""
 
 
@@ -468,7 +468,7 @@ def test_a_page_that_waits_doesnt_hold_up_a_stop() -> None:
     run(scenario)
 
 
-def test_a_taken_port_is_an_error_at_the_start() -> None:
+def test_a_port_in_use_fails_the_start() -> None:
     async def scenario() -> None:
         async with serving() as server:
             second = HttpServer(server.address, {})
@@ -479,7 +479,7 @@ def test_a_taken_port_is_an_error_at_the_start() -> None:
     run(scenario)
 
 
-def test_a_stream_goes_on_until_the_client_leaves() -> None:
+def test_a_stream_runs_until_the_client_disconnects() -> None:
     async def scenario() -> None:
         has_ended = asyncio.Event()
 
@@ -511,7 +511,7 @@ def test_a_stream_goes_on_until_the_client_leaves() -> None:
     run(scenario)
 
 
-def test_a_stream_waits_for_a_slow_client_and_gives_up_one_that_reads_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stream_applies_backpressure_and_drops_a_stalled_client(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "STALL_TIMEOUT_S", 0.2)
 
     async def scenario() -> None:

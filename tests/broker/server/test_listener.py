@@ -1,4 +1,4 @@
-"""A listener's limits and its watch over connections, as clients come across them."""
+"""The listener's limits and timeouts, as clients see them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-def test_a_port_of_zero_is_a_free_one_that_is_told(tmp_path: Path) -> None:
+def test_port_zero_picks_a_free_port_and_advertises_it(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
             assert node.listen_address[1] > 0
@@ -65,7 +65,7 @@ def test_a_connection_that_ends_makes_room_for_another(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_many_refused_connections_are_one_line_a_second(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_refused_connections_are_logged_once_per_second(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         clock = StoppedClock()
         async with running_node(tmp_path, clock=clock, max_connections=1) as node, await Wire.to(node) as first:
@@ -83,7 +83,7 @@ def test_many_refused_connections_are_one_line_a_second(tmp_path: Path, caplog: 
 
 
 @pytest.mark.parametrize("limit", ["max.connections", "open files"])
-def test_of_too_many_connections_the_one_that_was_idle_the_longest_gives_way(
+def test_the_longest_idle_connection_is_closed_at_the_limit(
     tmp_path: Path, limit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if limit == "open files":
@@ -102,15 +102,13 @@ def test_of_too_many_connections_the_one_that_was_idle_the_longest_gives_way(
                     await newcomer.ask(HELLO, 3)
                     assert await idle.is_closed_by_peer()
                     await busy.ask(HELLO, 3)
-            assert node.services.waiting_fetches, "who waits for an answer isn't idle"
+            assert node.services.waiting_fetches, "a waiting connection isn't idle"
             assert node.metrics.connections_refused == {limit: 1}
 
     asyncio.run(scenario())
 
 
-def test_a_client_that_leaves_without_its_answer_is_no_log_line(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_disconnect_before_the_response_is_not_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
 
     async def scenario() -> None:
@@ -118,7 +116,7 @@ def test_a_client_that_leaves_without_its_answer_is_no_log_line(
             await create_topic(wire, "t")
             leaving = socket.create_connection(node.listen_address)
             leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            leaving.sendall(wire.frame(fetch("t", 0, max_wait_ms=60_000), 12) * 2)  # it isn't read from meanwhile
+            leaving.sendall(wire.frame(fetch("t", 0, max_wait_ms=60_000), 12) * 2)  # this pauses reading
             await until(lambda: node.services.waiting_fetches)
             leaving.close()
             await wire.ask(produce("t", batch_of(b"x")), 9)
@@ -128,7 +126,7 @@ def test_a_client_that_leaves_without_its_answer_is_no_log_line(
     assert not [record for record in caplog.records if record.name == "walrusmq.connection"]
 
 
-def test_a_stop_goes_by_real_time_though_the_nodes_clock_stands_still(tmp_path: Path) -> None:
+def test_a_stop_uses_real_time_even_if_the_nodes_clock_is_stopped(tmp_path: Path) -> None:
     async def scenario() -> None:
         clock = StoppedClock()
         async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as deaf:
@@ -168,7 +166,7 @@ def test_the_time_that_a_client_waits_for_an_answer_does_not_count_as_idle(tmp_p
 
 
 @pytest.mark.parametrize("resets", [False, True])
-def test_a_client_that_hangs_up_behind_a_long_poll_is_let_go(tmp_path: Path, resets: bool) -> None:
+def test_a_disconnect_during_a_long_poll_is_noticed(tmp_path: Path, resets: bool) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as waiting:
             await create_topic(waiting, "t")
@@ -183,14 +181,12 @@ def test_a_client_that_hangs_up_behind_a_long_poll_is_let_go(tmp_path: Path, res
             await until(lambda: len(node.listener.connections) == 1)
             assert len(node.services.waiting_fetches) == 1
             await asyncio.sleep(listener.HANG_UP_AFTER_S + 1.5 * listener.IDLE_CHECK_S)
-            assert len(node.listener.connections) == 1, "who only waits is kept"
+            assert len(node.listener.connections) == 1, "a client that is only waiting stays connected"
 
     asyncio.run(scenario())
 
 
-def test_a_client_that_doesnt_read_its_answers_is_dropped_in_time(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_client_that_does_not_read_its_responses_times_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         clock = StoppedClock()
         async with (
@@ -210,7 +206,7 @@ def test_a_client_that_doesnt_read_its_answers_is_dropped_in_time(
     asyncio.run(scenario())
 
 
-def test_when_memory_is_short_the_slowest_give_way_to_the_others(
+def test_the_slowest_senders_are_dropped_when_memory_is_short(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listener, "SHORT_MEMORY_PATIENCE_S", 0.05)
@@ -233,7 +229,7 @@ def test_when_memory_is_short_the_slowest_give_way_to_the_others(
     asyncio.run(scenario())
 
 
-def test_unread_answers_above_the_limit_cost_those_who_asked_the_longest_ago(
+def test_the_oldest_unread_responses_are_dropped_at_the_memory_limit(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sockets, "SOCKET_BUFFER_BYTES", 1 << 14)
@@ -271,7 +267,7 @@ def test_unread_answers_above_the_limit_cost_those_who_asked_the_longest_ago(
     asyncio.run(scenario())
 
 
-def test_a_flood_of_what_is_no_request_is_no_flood_of_lines(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_log_lines_about_invalid_requests_are_rate_limited(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         clock = StoppedClock()
         async with running_node(tmp_path, clock=clock) as node:
@@ -289,7 +285,7 @@ def test_a_flood_of_what_is_no_request_is_no_flood_of_lines(tmp_path: Path, capl
     asyncio.run(scenario())
 
 
-def test_a_request_for_which_there_is_no_memory_costs_its_connection(
+def test_a_memory_error_only_closes_its_own_connection(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(least_bytes: int) -> bytearray:
@@ -307,7 +303,7 @@ def test_a_request_for_which_there_is_no_memory_costs_its_connection(
     asyncio.run(scenario())
 
 
-def test_all_that_was_buffered_is_given_back_when_clients_leave(tmp_path: Path) -> None:
+def test_buffers_are_released_when_clients_disconnect(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node:
             wires = [await Wire.to(node) for _ in range(20)]
@@ -323,7 +319,7 @@ def test_all_that_was_buffered_is_given_back_when_clients_leave(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_what_comes_at_once_is_answered_at_once_and_a_failure_is_its_connections_own(
+def test_each_connection_is_flushed_once_and_a_failure_only_affects_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     sent: list[int] = []
@@ -361,7 +357,7 @@ def test_what_comes_at_once_is_answered_at_once_and_a_failure_is_its_connections
 
 @pytest.mark.parametrize("port", ["listen_address", "http_address"])
 @pytest.mark.parametrize("turns", range(6))
-def test_whoever_connects_at_the_moment_of_a_stop_is_closed_too(
+def test_a_connection_that_races_with_a_stop_is_closed(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, turns: int, port: str
 ) -> None:
     async def scenario() -> None:

@@ -1,11 +1,11 @@
-"""How a flood of log lines is kept short."""
+"""Rate limiting of log lines."""
 
 from __future__ import annotations
 
 from walrusmq.broker.server.refusals import LogBudget
 
 
-def test_a_flood_is_told_of_in_so_many_lines_a_second_and_none_is_forgotten() -> None:
+def test_lines_beyond_the_limit_are_suppressed_and_counted() -> None:
     budget = LogBudget(2)
     flood = [budget.take(10 + n / 100) for n in range(50)]
     assert flood == ["", ""] + [None] * 48
@@ -14,6 +14,6 @@ def test_a_flood_is_told_of_in_so_many_lines_a_second_and_none_is_forgotten() ->
     assert budget.take(11.2) is None
 
 
-def test_what_comes_now_and_then_is_told_each_time() -> None:
+def test_occasional_lines_are_always_logged() -> None:
     budget = LogBudget(1)
     assert [budget.take(float(second)) for second in range(5)] == [""] * 5

@@ -15,7 +15,7 @@ def test_a_returned_buffer_is_lent_again() -> None:
     assert pool.take(70_000) is buffer
 
 
-def test_what_is_lent_is_counted() -> None:
+def test_lent_bytes_are_counted() -> None:
     pool = BufferPool()
     one, two = pool.take(1), pool.take(LEAST_BUFFER_BYTES + 1)
     assert pool.lent_bytes == len(one) + len(two)
@@ -24,7 +24,7 @@ def test_what_is_lent_is_counted() -> None:
     assert pool.lent_bytes == 0
 
 
-def test_the_pool_keeps_no_more_than_its_limits() -> None:
+def test_the_pool_stays_within_its_limits() -> None:
     pool = BufferPool()
     huge = pool.take(LARGEST_POOLED_BYTES + 1)
     pool.give_back(huge)

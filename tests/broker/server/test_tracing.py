@@ -24,7 +24,7 @@ PRODUCE = produce("t", batch_of(b"x"))
 
 
 def logged(caplog: pytest.LogCaptureFixture) -> list[tuple[Any, ...]]:
-    """API, and the ms of waiting, disk and sending."""
+    """The API of each logged request, and the milliseconds it spent waiting, on disk and sending."""
     lines = [vars(each) for each in caplog.records if each.name == "walrusmq.slow_requests"]
     return [(each["api"], each["waiting_ms"], each["disk_ms"], each["sending_ms"]) for each in lines]
 

@@ -1,4 +1,4 @@
-"""Settings: one rule for every spelling, and one clear message for whatever can't be taken."""
+"""Node settings: flags, variables and files follow the same rules, and invalid values get a clear message."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_each_setting_is_taken_from_its_flag_its_variable_and_its_file_key(name:
 
 
 @pytest.mark.parametrize("name", SETTINGS)
-def test_each_default_is_itself_allowed(name: str) -> None:
+def test_each_default_is_valid(name: str) -> None:
     setting = SETTINGS[name]
     text = setting.render(setting.default)
     assert text is None or setting.type.parse(text) == setting.default
@@ -82,7 +82,7 @@ def test_each_setting_says_what_it_means_and_what_is_allowed(name: str) -> None:
     assert setting.variable == "WALRUS_" + name.upper().replace(".", "_")
 
 
-def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path) -> None:
+def test_flags_override_the_environment_which_overrides_the_file(tmp_path: Path) -> None:
     file = tmp_path / "walrus.toml"
     file.write_text("num.partitions = 2\nmonitor.check.ms = 20\nlog.retention.bytes = 2000\n")
     settings = Settings.load(
@@ -98,7 +98,7 @@ def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path: Path)
     assert settings.origin("listen") == "default"
 
 
-def test_a_program_gives_values_as_python_has_them(tmp_path: Path) -> None:
+def test_values_can_be_python_objects(tmp_path: Path) -> None:
     values = {"data.dir": tmp_path, "num.partitions": 3, "auto.create.topics.enable": False, "join": ["a:1", "b:2"]}
     settings = Settings.load(values)
     assert settings.data_dir == str(tmp_path)
@@ -108,13 +108,13 @@ def test_a_program_gives_values_as_python_has_them(tmp_path: Path) -> None:
         Settings.load({"num.partitions": None})
 
 
-def test_where_listen_takes_a_free_port_the_others_do_too_unless_they_are_set() -> None:
+def test_port_zero_for_listen_also_applies_to_unset_ports() -> None:
     settings = Settings.load({"listen": 0, "http.listen": 9094})
     assert settings.internal_listen == Address("127.0.0.1", 0)
     assert settings.http_listen == Address("127.0.0.1", 9094)
 
 
-def test_the_ports_that_arent_set_follow_that_of_listen() -> None:
+def test_unset_ports_follow_the_listen_port() -> None:
     def ports(**given: int) -> tuple[int, int]:
         settings = Settings.load({name.replace("_", "."): port for name, port in given.items()})
         return settings.internal_listen.port, settings.http_listen.port
@@ -162,7 +162,7 @@ def test_a_file_may_use_any_spelling_that_toml_has_for_a_dotted_key(content: str
         ("\xff", "not"),
     ],
 )
-def test_a_file_that_cant_be_taken_is_named_with_the_reason(content: str, told: str, tmp_path: Path) -> None:
+def test_an_invalid_file_is_reported_with_its_path_and_the_reason(content: str, told: str, tmp_path: Path) -> None:
     file = tmp_path / "walrus.toml"
     file.write_bytes(content.encode("latin-1"))
     with pytest.raises(SettingError) as caught:
@@ -171,7 +171,7 @@ def test_a_file_that_cant_be_taken_is_named_with_the_reason(content: str, told: 
     assert str(file) in str(caught.value)
 
 
-def test_a_file_that_isnt_there_is_named(tmp_path: Path) -> None:
+def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     with pytest.raises(SettingError, match="No such file"):
         Settings.load({}, {"WALRUS_CONFIG": str(tmp_path / "none.toml")})
 
@@ -200,7 +200,7 @@ def test_a_file_that_isnt_there_is_named(tmp_path: Path) -> None:
         ("advertised.listener", "9092"),
     ],
 )
-def test_a_wrong_value_is_refused_with_name_value_origin_and_what_is_allowed(name: str, text: str) -> None:
+def test_the_error_for_a_bad_value_has_its_name_origin_and_allowed_values(name: str, text: str) -> None:
     with pytest.raises(SettingError) as caught:
         Settings.load({}, {SETTINGS[name].variable: text})
     message = str(caught.value)
@@ -223,33 +223,33 @@ def test_a_wrong_value_is_refused_with_name_value_origin_and_what_is_allowed(nam
         ("WALRUSMQ_CONFIG", "WALRUS_CONFIG"),
     ],
 )
-def test_an_unknown_variable_of_ours_stops_the_start_and_names_the_nearest(variable: str, nearest: str) -> None:
+def test_an_unknown_walrus_variable_is_an_error_that_suggests_the_closest(variable: str, nearest: str) -> None:
     with pytest.raises(UnknownSetting, match=f"{variable}.*did you mean {nearest}\\?"):
         Settings.load({}, {variable: "1"})
 
 
 @pytest.mark.parametrize("variable", ["WALRUSMQ_VERSION", "WALRUSMQ_HOME", "WALRUSES_DATA_DIR"])
-def test_variables_of_others_that_begin_much_like_ours_are_passed_over(variable: str) -> None:
+def test_unrelated_variables_with_a_similar_prefix_are_ignored(variable: str) -> None:
     assert not Settings.load({}, {variable: "1"}).sources
 
 
-def test_an_unknown_name_from_a_program_is_answered_with_the_dotted_name() -> None:
+def test_an_underscore_name_gets_the_dotted_name_as_a_suggestion() -> None:
     with pytest.raises(UnknownSetting, match=r"^there is no setting 'data_dir': did you mean data\.dir\?$"):
         Settings.load({"data_dir": "walrus-data"})
 
 
-def test_a_name_unlike_any_points_to_the_list() -> None:
+def test_a_name_without_a_close_match_points_to_the_config_command() -> None:
     with pytest.raises(UnknownSetting, match="walrusmq config"):
         Settings.load({"zzz": "1"})
 
 
-def test_a_file_may_have_a_fraction_where_a_setting_is_one(tmp_path: Path) -> None:
+def test_a_file_can_have_a_float_for_a_fractional_setting(tmp_path: Path) -> None:
     file = tmp_path / "walrus.toml"
     file.write_text("log.cleaner.min.cleanable.ratio = 0.25")
     assert Settings.load({}, {}, str(file)).log_cleaner_min_cleanable_ratio == 0.25
 
 
-def test_what_kubernetes_tells_of_a_service_named_walrusmq_is_no_setting() -> None:
+def test_kubernetes_variables_for_a_service_named_walrusmq_are_ignored() -> None:
     links = {
         "WALRUSMQ_SERVICE_HOST": "10.0.0.1",
         "WALRUSMQ_SERVICE_PORT": "9092",
@@ -260,7 +260,7 @@ def test_what_kubernetes_tells_of_a_service_named_walrusmq_is_no_setting() -> No
     assert not Settings.load({}, links).sources
 
 
-def test_what_kubernetes_tells_of_a_service_named_walrus_is_no_setting() -> None:
+def test_kubernetes_variables_for_a_service_named_walrus_are_ignored() -> None:
     links = {
         "WALRUS_SERVICE_HOST": "10.0.0.1",
         "WALRUS_SERVICE_PORT": "9092",
@@ -275,7 +275,7 @@ def test_what_kubernetes_tells_of_a_service_named_walrus_is_no_setting() -> None
         Settings.load({}, {"WALRUS_PORT": "9092"})
 
 
-def test_batch_and_a_flush_count_contradict_each_other() -> None:
+def test_fsync_batch_conflicts_with_a_flush_count() -> None:
     with pytest.raises(SettingError, match="set only one of the two"):
         Settings.load({"fsync": "batch", "log.flush.interval.messages": "100"})
     Settings.load({"fsync": "batch", "log.flush.interval.messages": "1"})
@@ -299,14 +299,14 @@ def test_two_listeners_cant_share_an_address() -> None:
         ("[::]:0", ("::", 0), "[::]:0"),
     ],
 )
-def test_an_address_is_host_and_port_with_brackets_round_ipv6(text: str, address: tuple[str, int], shown: str) -> None:
+def test_an_address_is_host_and_port_with_brackets_around_ipv6(text: str, address: tuple[str, int], shown: str) -> None:
     settings = Settings.load({"listen": text})
     assert settings.listen == address
     assert settings.text("listen") == shown
 
 
 @given(st.text())
-def test_any_text_is_an_address_that_shows_itself_or_is_refused(text: str) -> None:
+def test_any_text_is_rejected_or_round_trips_as_an_address(text: str) -> None:
     kind = AddressText(bare_port_host="127.0.0.1")
     try:
         address = kind.parse(text)
@@ -325,14 +325,14 @@ def test_any_text_is_a_number_within_bounds_or_is_refused(text: str, least: int,
     assert least <= value <= most
 
 
-def test_open_files_default_to_half_of_what_the_process_may_open() -> None:
+def test_max_open_files_defaults_to_half_the_process_limit() -> None:
     import resource
 
     soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     assert Settings().max_open_files == min(soft_limit // 2, 16_384)
 
 
-def test_importing_the_settings_doesnt_import_what_only_mistakes_and_files_need() -> None:
+def test_loading_settings_does_not_import_rarely_needed_modules() -> None:
     code = (
         "import sys; import walrusmq.broker.settings as s; s.Settings.load({'listen': '0'}, {'WALRUS_FSYNC': 'never'});"
     )
@@ -341,7 +341,7 @@ def test_importing_the_settings_doesnt_import_what_only_mistakes_and_files_need(
     assert done.stdout.strip() == "[]"
 
 
-def test_what_is_set_at_run_time_wins_and_gives_way_to_what_the_node_was_started_with() -> None:
+def test_run_time_values_override_startup_values_until_they_are_removed() -> None:
     settings = Settings.load({"log.roll.ms": "1000"})
     settings.change({"log.roll.ms": "2000", "message.max.bytes": "5"}, {"log.roll.ms": "3000"})
     assert (settings.log_roll_ms, settings.message_max_bytes) == (3000, 5)
@@ -358,7 +358,7 @@ def test_what_is_set_at_run_time_wins_and_gives_way_to_what_the_node_was_started
     assert not settings.is_given("message.max.bytes")
 
 
-def test_what_another_version_has_set_at_run_time_is_left_out_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_invalid_run_time_values_are_skipped_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     settings = Settings()
     settings.change({"no.such": "1", "node.id": "7", "log.roll.ms": "x", "log.segment.bytes": "2000000"}, {})
     assert (settings.node_id, settings.log_roll_ms, settings.log_segment_bytes) == (None, 604_800_000, 2_000_000)
@@ -372,7 +372,7 @@ def test_what_another_version_has_set_at_run_time_is_left_out_with_a_warning(cap
 SECRET = "nobody may see this"
 
 
-def test_a_secret_is_read_and_shown_in_no_form() -> None:
+def test_a_secret_is_never_shown() -> None:
     settings = Settings.load({"cluster.secret": SECRET})
     assert settings.cluster_secret is not None
     assert settings.cluster_secret.text == SECRET
@@ -380,7 +380,7 @@ def test_a_secret_is_read_and_shown_in_no_form() -> None:
     assert SECRET not in f"{settings.cluster_secret} {settings.cluster_secret!r} {settings.value('cluster.secret')}"
 
 
-def test_a_secret_that_cannot_be_taken_is_not_shown_either() -> None:
+def test_an_invalid_secret_is_not_shown_in_the_error() -> None:
     with pytest.raises(SettingError) as caught:
         Settings.load({"cluster.secret": "sesame"})
     assert str(caught.value) == "cluster.secret is (hidden) (flag --cluster-secret), but must be at least 16 characters"

@@ -1,4 +1,4 @@
-"""Topic settings: Kafka's ranges, only what has an effect, and the way they become a log's settings."""
+"""Topic configs: Kafka's ranges, and how they turn into a log's settings."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ MAX_INT64 = str(2**63 - 1)
         ("walrus.segment.entries", "1"),
     ],
 )
-def test_a_value_that_kafka_takes_and_that_works_here_is_taken(name: str, value: str) -> None:
+def test_valid_values_are_accepted(name: str, value: str) -> None:
     validate(name, value)
 
 
@@ -92,7 +92,7 @@ def test_a_value_that_kafka_takes_and_that_works_here_is_taken(name: str, value:
         ("walrus.segment.entries", "0"),
     ],
 )
-def test_a_wrong_value_is_refused_with_name_value_and_what_is_allowed(name: str, value: str) -> None:
+def test_the_error_for_a_bad_value_has_its_name_and_allowed_values(name: str, value: str) -> None:
     with pytest.raises(InvalidConfig) as caught:
         validate(name, value)
     assert name in str(caught.value)
@@ -107,8 +107,8 @@ def test_a_null_value_is_refused() -> None:
 
 
 @pytest.mark.parametrize("name", ["compression.type", "message.timestamp.type", "cleanup.policy", "retention.ms"])
-def test_blanks_round_a_value_are_no_part_of_it(name: str) -> None:
-    """As in Kafka, which cuts them off before it looks."""
+def test_whitespace_around_a_value_is_ignored(name: str) -> None:
+    """Kafka strips it too."""
     value = inherited_text(name, Settings.load())
     validate(name, f" {value} ")
     assert log_config({name: f" {value} "}, Settings.load()) == log_config({name: value}, Settings.load())
@@ -119,7 +119,7 @@ def test_batches_get_the_codec_that_the_topic_names(value: str, codec: Codec | N
     assert log_config({"compression.type": value}, Settings.load()).codec is codec
 
 
-def test_keys_are_needed_where_the_cleanup_policy_compacts() -> None:
+def test_keys_are_required_if_the_cleanup_policy_compacts() -> None:
     for policy, are_needed in (("delete", False), ("compact", True), ("delete,compact", True)):
         assert log_config({"cleanup.policy": policy}, Settings.load()).needs_keys is are_needed
 
@@ -134,7 +134,7 @@ def test_keys_are_needed_where_the_cleanup_policy_compacts() -> None:
         ("zzz", "Unknown topic config name: zzz"),
     ],
 )
-def test_an_unknown_name_is_refused_with_the_nearest(name: str, advice: str) -> None:
+def test_the_error_for_an_unknown_name_suggests_the_closest(name: str, advice: str) -> None:
     with pytest.raises(InvalidConfig) as caught:
         validate(name, "1")
     assert advice in str(caught.value)
@@ -145,7 +145,7 @@ def test_without_any_config_a_log_has_kafkas_defaults_and_syncs_each_batch() -> 
     assert log_config({}, Settings.load()).durability is Durability.BATCH
 
 
-def test_a_log_takes_the_topics_values_else_the_nodes() -> None:
+def test_a_log_uses_the_topics_values_and_falls_back_to_the_nodes() -> None:
     settings = Settings.load(
         {
             "message.max.bytes": "2000",
@@ -187,14 +187,14 @@ def test_a_log_takes_the_topics_values_else_the_nodes() -> None:
         ({"flush.ms": "50"}, {"log.flush.interval.messages": "1"}, Durability.BATCH, 1, 50),
     ],
 )
-def test_what_was_said_wins_over_what_is_only_a_default_and_the_topic_over_the_node(
+def test_explicit_flush_settings_override_defaults_and_the_topic_overrides_the_node(
     topic: dict[str, str], node: dict[str, str], durability: Durability, flush_messages: int, flush_ms: int
 ) -> None:
     config = log_config(topic, Settings.load(node))
     assert (config.durability, config.flush_messages, config.flush_ms) == (durability, flush_messages, flush_ms)
 
 
-def test_retention_is_the_topics_else_the_nodes() -> None:
+def test_retention_uses_the_topics_values_and_falls_back_to_the_nodes() -> None:
     assert retention({}, Settings.load()) == (604_800_000, -1)
     assert retention({"retention.ms": "-1", "retention.bytes": "5"}, Settings.load()) == (-1, 5)
     assert retention({"retention.ms": "7"}, Settings.load({"log.retention.bytes": "6"})) == (7, 6)
@@ -223,7 +223,7 @@ def test_a_description_says_where_a_value_comes_from_and_what_would_stand_in_for
     )
 
 
-def test_what_kafka_leaves_unset_on_a_broker_is_no_synonym_unless_somebody_set_it() -> None:
+def test_a_broker_config_without_a_default_in_kafka_is_only_a_synonym_when_set() -> None:
     (row,) = (row for row in describe({}, Settings.load()) if row.name == "retention.ms")
     assert (row.value, row.source, row.synonyms) == ("604800000", ConfigSource.DEFAULT, ())
     (row,) = (row for row in describe({}, Settings.load({"log.retention.ms": "5"})) if row.name == "retention.ms")
@@ -252,14 +252,14 @@ def test_an_open_segment_is_sealed_in_time_for_retention_and_compaction(
     assert (config.segment_bytes, config.segment_ms) == (segment_bytes, segment_ms)
 
 
-def test_a_log_that_is_only_compacted_loses_nothing_by_age_or_size() -> None:
+def test_retention_does_not_apply_to_a_compact_only_topic() -> None:
     configs = {"cleanup.policy": "compact", "retention.ms": "1", "retention.bytes": "1"}
     assert retention(configs, Settings.load()) == (-1, -1)
     assert log_config(configs, Settings.load()).compaction == Compaction(0, 2**63 - 1, 0.5, 86_400_000)
     assert log_config({"cleanup.policy": "delete"}, Settings.load()).compaction is None
 
 
-def test_a_topic_without_a_cleanup_policy_keeps_all() -> None:
+def test_a_topic_without_a_cleanup_policy_keeps_everything() -> None:
     configs = {"cleanup.policy": "", "retention.ms": "1", "retention.bytes": "1"}
     assert retention(configs, Settings.load()) == (-1, -1)
     assert log_config(configs, Settings.load()).compaction is None
@@ -269,6 +269,6 @@ def test_a_topic_without_a_cleanup_policy_keeps_all() -> None:
 @pytest.mark.parametrize(
     ("policy", "is_only_so"), [("compact", True), ("compact,delete", False), ("delete", False), ("", False)]
 )
-def test_a_topic_is_only_compacted_by_its_own_policy_or_by_the_nodes(policy: str, is_only_so: bool) -> None:
+def test_compact_only_can_come_from_the_topic_or_the_node(policy: str, is_only_so: bool) -> None:
     assert log_config({"cleanup.policy": policy}, Settings.load()).is_only_compacted is is_only_so
     assert log_config({}, Settings.load({"log.cleanup.policy": policy})).is_only_compacted is is_only_so

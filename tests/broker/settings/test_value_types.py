@@ -1,4 +1,4 @@
-"""Types of settings: codecs that need a library which may be missing."""
+"""Codec settings whose library may not be installed."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def _without_library(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("value", CODECS)
-def test_no_codec_is_missing_where_the_extra_is_installed(value: str) -> None:
+def test_all_codecs_are_available_with_the_extra(value: str) -> None:
     assert missing_codec(value) is None
     validate("compression.type", value)
 
 
 @pytest.mark.usefixtures("_without_library")
 @pytest.mark.parametrize("value", CODECS)
-def test_without_the_extra_snappy_and_zstd_are_refused_for_topics_and_nodes_by_name(value: str) -> None:
+def test_snappy_and_zstd_are_rejected_without_the_extra(value: str) -> None:
     node = FakeNode()
     change = Alteration(ResourceType.BROKER, "1", [Change("compression.type", Operation.SET, value)])
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)  # type: ignore[arg-type]
@@ -51,6 +51,6 @@ def test_without_the_extra_snappy_and_zstd_are_refused_for_topics_and_nodes_by_n
 
 
 @pytest.mark.usefixtures("_without_library")
-def test_a_codec_that_was_taken_stays_when_its_library_has_gone() -> None:
-    """The node starts; what is appended then is refused with what is missing."""
+def test_a_stored_codec_still_loads_if_its_library_is_missing() -> None:
+    """The node starts. Appends then fail with an error that names the missing library."""
     assert log_config({"compression.type": "zstd"}, Settings.load()).codec is Codec.ZSTD

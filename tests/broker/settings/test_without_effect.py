@@ -26,13 +26,13 @@ async def described(wire: Wire, kind: int, name: str) -> dict[str, Any]:
     return {config.name: config for config in answer.results[0].configs}
 
 
-def test_no_setting_both_has_an_effect_and_has_none() -> None:
+def test_ignored_and_effective_settings_do_not_overlap() -> None:
     assert not SETTINGS_WITHOUT_EFFECT.keys() & (SETTINGS.keys() | KAFKAS_NAMES.keys())
     assert not TOPIC_CONFIGS_WITHOUT_EFFECT.keys() & TOPIC_CONFIGS.keys()
 
 
 @pytest.mark.parametrize("name", ["log.cleaner.threads", "num.io.threads", "min.insync.replicas"])
-def test_a_node_starts_with_a_setting_without_effect(name: str) -> None:
+def test_an_ignored_setting_is_accepted_and_validated(name: str) -> None:
     settings = Settings.load({name: 2})
     assert (settings.text(name), settings.source(name)) == ("2", Source.FLAG)
     with pytest.raises(SettingError, match=f"{name} is 'x' .* must be a whole number"):
@@ -48,7 +48,7 @@ def test_a_node_starts_with_a_setting_without_effect(name: str) -> None:
         ("offsets.topic.replication.factor", "3", "must be 1 \\(partitions aren't replicated yet"),
     ],
 )
-def test_a_setting_whose_promise_would_be_broken_is_refused_with_the_reason(name: str, value: str, reason: str) -> None:
+def test_a_setting_that_is_unsafe_to_ignore_is_rejected_with_the_reason(name: str, value: str, reason: str) -> None:
     with pytest.raises(SettingError, match=reason):
         Settings.load({name: value})
 
@@ -64,7 +64,7 @@ def test_a_setting_works_under_kafkas_name_too() -> None:
     assert Settings.load({"log.retention.hours": -1}).log_retention_ms == -1
 
 
-def test_topics_may_have_what_terraform_and_other_tools_set() -> None:
+def test_topic_configs_from_terraform_and_similar_tools_are_accepted() -> None:
     for name, value in {
         "file.delete.delay.ms": "60000",
         "index.interval.bytes": "4096",
@@ -80,7 +80,7 @@ def test_topics_may_have_what_terraform_and_other_tools_set() -> None:
         validate("remote.storage.enable", "true")
 
 
-def test_what_was_set_is_kept_and_shown(tmp_path: Path) -> None:
+def test_ignored_settings_are_stored_and_described(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path, num_io_threads=3) as node, await Wire.to(node) as wire:
             await create_topic(wire, "t", min_insync_replicas="2")
