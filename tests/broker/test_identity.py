@@ -58,6 +58,7 @@ def test_an_id_mismatch_fails_the_start_and_leaves_the_folder_intact(
     broker.launch()
     assert broker.wait_ended() == 1
     (line,) = broker.log_text().splitlines()
+    assert line.startswith("walrusmq serve: ")
     assert f"{folder} belongs to {setting} {stored}, but {setting} is set to {given}" in line
     assert f"leave {setting} out" in line
     assert "give it another data.dir" in line

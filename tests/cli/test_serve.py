@@ -141,13 +141,6 @@ def test_the_error_for_a_locked_data_folder_names_the_process(broker: BrokerProc
     assert f"{broker.data} is in use by process {broker.pid}" in told
 
 
-def test_another_node_id_is_refused_with_both_values(broker: BrokerProcess, tmp_path: Path) -> None:
-    broker.start()
-    assert broker.stop() == 0
-    told = refused(BrokerProcess(tmp_path / "second", {"data.dir": str(broker.data), "node.id": 8}))
-    assert "belongs to node.id 1, but node.id is set to 8" in told
-
-
 def test_a_data_folder_that_cannot_be_created_gives_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     assert "Not a directory" in refused(BrokerProcess(tmp_path, {"data.dir": str(tmp_path / "file" / "data")}))

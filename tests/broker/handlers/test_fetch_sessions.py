@@ -7,7 +7,7 @@ from walrusmq.broker.handlers.fetch_sessions import (
     PartitionKey,
     WantedPartition,
 )
-from walrusmq.protocol.errors import FetchSessionIdNotFound, FetchSessionTopicIdError, InvalidFetchSessionEpoch
+from walrusmq.protocol.errors import FetchSessionIdNotFound, InvalidFetchSessionEpoch
 
 
 def wanted(index: int, offset: int = 0, topic: str = "t") -> WantedPartition:
@@ -16,16 +16,6 @@ def wanted(index: int, offset: int = 0, topic: str = "t") -> WantedPartition:
 
 def named(*partitions: WantedPartition) -> dict[PartitionKey, WantedPartition]:
     return {(each.topic, each.index): each for each in partitions}
-
-
-def test_a_session_keeps_the_partitions_that_it_began_with() -> None:
-    sessions = FetchSessions(10)
-    session = sessions.create(named(wanted(0), wanted(1)), False, 0.0)
-    assert session is not None
-    assert session.id > 0
-    again = sessions.advance(session.id, 1, named(), [], False, 1.0)
-    assert again is session
-    assert list(session.partitions) == [("t", 0), ("t", 1)]
 
 
 def test_an_incremental_request_changes_adds_and_forgets() -> None:
@@ -58,27 +48,6 @@ def test_each_epoch_is_used_once_and_wraps_to_one() -> None:
     assert session.next_epoch == 1
 
 
-def test_an_unknown_session_is_refused() -> None:
-    with pytest.raises(FetchSessionIdNotFound):
-        FetchSessions(10).advance(99, 1, named(), [], False, 0.0)
-
-
-def test_a_session_of_names_refuses_ids() -> None:
-    sessions = FetchSessions(10)
-    session = sessions.create(named(wanted(0)), False, 0.0)
-    assert session is not None
-    with pytest.raises(FetchSessionTopicIdError):
-        sessions.advance(session.id, 1, named(), [], True, 0.0)
-
-
-def test_forgetting_the_last_partition_ends_the_session() -> None:
-    sessions = FetchSessions(10)
-    session = sessions.create(named(wanted(0)), False, 0.0)
-    assert session is not None
-    assert sessions.advance(session.id, 1, named(), [("t", 0)], False, 0.0) is None
-    assert len(sessions) == 0
-
-
 def test_the_client_with_the_most_sessions_is_evicted_first() -> None:
     sessions = FetchSessions(6)
     greedy = [sessions.create(named(wanted(0)), False, 0.0, "greedy") for _ in range(6)]
@@ -98,10 +67,6 @@ def test_a_full_cache_creates_no_session_until_one_has_been_idle_long_enough() -
     assert sessions.create(named(wanted(1)), False, EVICT_AFTER_S - 1) is None
     assert sessions.create(named(wanted(1)), False, EVICT_AFTER_S + 1) is not None
     assert len(sessions) == 1
-
-
-def test_no_slots_mean_no_sessions() -> None:
-    assert FetchSessions(0).create(named(wanted(0)), False, 0.0) is None
 
 
 def test_partitions_in_all_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

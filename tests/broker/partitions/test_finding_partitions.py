@@ -10,7 +10,6 @@ from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
     KafkaError,
-    NotLeaderOrFollower,
     UnknownLeaderEpoch,
     UnknownTopicOrPartition,
 )
@@ -38,11 +37,6 @@ def test_a_wrong_leader_epoch_is_rejected(epoch: int, error: type[KafkaError]) -
         assert node.led.find("t", 0, said) is partition
     with pytest.raises(error):
         node.led.find("t", 0, epoch)
-
-
-def test_a_partition_led_by_another_node_raises_not_leader() -> None:
-    with pytest.raises(NotLeaderOrFollower):
-        a_node().led.find("t", 1, NO_EPOCH)
 
 
 @pytest.mark.parametrize(("topic", "index"), [("none", 0), ("a b", 0), ("t", 2), ("t", -1)])

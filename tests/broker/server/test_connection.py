@@ -18,7 +18,6 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from walrusmq.broker.server.outgoing import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
-from walrusmq.protocol.messages.metadata import MetadataRequest
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 
@@ -346,20 +345,6 @@ def test_a_send_failure_only_closes_its_own_connection(
         asyncio.run(scenario())
     assert sum("dropped the connection" in record.getMessage() for record in caplog.records) == 1
     assert not any(record.exc_info for record in caplog.records)
-
-
-def test_metadata_of_a_version_from_the_future_closes_and_api_versions_answers(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            body = struct.pack(">hhih", 18, 99, 7, -1) + b"\0"
-            wire.writer.write(struct.pack(">i", len(body)) + body)
-            frame = await wire.receive_frame()
-            correlation_id, code, count = struct.unpack_from(">ihi", frame)
-            assert (correlation_id, code, count) == (7, 35, 1)
-            assert struct.unpack_from(">hhh", frame, 10) == (18, 0, 5)
-            assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers[0].node_id == node.node_id
-
-    asyncio.run(scenario())
 
 
 def test_an_empty_fetch_is_answered_at_once(tmp_path: Path) -> None:

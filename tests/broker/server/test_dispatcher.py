@@ -138,6 +138,7 @@ def test_a_too_new_api_versions_request_gets_the_supported_range_in_version_0(tm
             assert (frame[:4], end) == (struct.pack(">i", 7), len(frame))
             assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
             assert [(each.api_key, each.min_version, each.max_version) for each in answer.api_keys] == [(18, 0, 5)]
+            assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers[0].node_id == node.node_id
 
     asyncio.run(scenario())
 

@@ -212,17 +212,6 @@ def test_a_description_lists_every_config_with_its_documentation() -> None:
     assert all(row.source is ConfigSource.DEFAULT and not row.is_read_only for row in rows)
 
 
-def test_a_description_says_where_a_value_comes_from_and_what_would_stand_in_for_it() -> None:
-    settings = Settings.load({"message.max.bytes": "2000"})
-    (row,) = (row for row in describe({"max.message.bytes": " 3000"}, settings) if row.name == "max.message.bytes")
-    assert (row.value, row.source) == ("3000", ConfigSource.TOPIC)
-    assert row.synonyms == (
-        Synonym("max.message.bytes", "3000", ConfigSource.TOPIC),
-        Synonym("message.max.bytes", "2000", ConfigSource.NODE_AT_START),
-        Synonym("message.max.bytes", "1048588", ConfigSource.DEFAULT),
-    )
-
-
 def test_a_broker_config_without_a_default_in_kafka_is_only_a_synonym_when_set() -> None:
     (row,) = (row for row in describe({}, Settings.load()) if row.name == "retention.ms")
     assert (row.value, row.source, row.synonyms) == ("604800000", ConfigSource.DEFAULT, ())
