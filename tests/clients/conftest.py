@@ -1,4 +1,4 @@
-"""A broker in a process of its own for each module, and topics on it."""
+"""Fixtures for one broker process per module, and for topics on it."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import pytest
 from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
 
-#: The monitor looks so often that a segment is closed soon after it is full. Files that were replaced go at once.
+#: The monitor runs often, so a full segment is sealed quickly. Replaced files are deleted immediately.
 SETTINGS = {"monitor.check.ms": 20, "log.segment.delete.delay.ms": 0}
 
 
 def ended_well(broker: BrokerProcess) -> None:
-    """Stop what is still up, and hold it to a clean exit and a log without tracebacks."""
+    """Stop the broker if it is running, and check for a clean exit and a log without tracebacks."""
     if broker.is_up:
         assert broker.stop() == 0, broker.log_text()
     assert "Traceback" not in broker.log_text(), broker.log_text()
@@ -31,7 +31,7 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 
 @pytest.fixture
 def start_broker(tmp_path: Path) -> Iterator[StartBroker]:
-    """Start brokers of one's own, with settings by dotted name; they are stopped and checked at the end."""
+    """Start brokers for one test, with settings by dotted name. They are stopped and checked afterwards."""
     started: list[BrokerProcess] = []
 
     def start(settings: Mapping[str, object] | None = None, **how: Any) -> BrokerProcess:
@@ -52,7 +52,7 @@ def topic(broker: BrokerProcess) -> str:
 
 @pytest.fixture
 def rolls_over(broker: BrokerProcess) -> Iterator[None]:
-    """Hold the test to having caused several rollovers."""
+    """Check that the test caused several rollovers."""
     before = broker.metric("walrus_segment_rollovers_total")
     yield
     assert broker.metric("walrus_segment_rollovers_total") >= before + 3

@@ -1,4 +1,4 @@
-"""The admin clients of confluent-kafka and kafka-python: partitions, records, sizes, producers, what there isn't."""
+"""The admin clients of confluent-kafka and kafka-python: partitions, records, sizes, producers, missing features."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def watermarks(broker: BrokerProcess, topic: str) -> tuple[int, int]:
     return low, high
 
 
-def test_confluent_kafka_gives_a_topic_more_partitions(
+def test_confluent_kafka_adds_partitions(
     broker: BrokerProcess, topic: str, confluent: AdminClient
 ) -> None:
     confluent.create_partitions([NewPartitions(topic, 4)])[topic].result(TIMEOUT_S)
@@ -70,11 +70,11 @@ def test_confluent_kafka_deletes_records(broker: BrokerProcess, topic: str, conf
     assert watermarks(broker, topic) == (4, RECORDS)
 
 
-def test_confluent_kafka_is_told_that_there_are_no_acls(confluent: AdminClient) -> None:
+def test_confluent_kafka_lists_no_acls_and_cannot_create_any(confluent: AdminClient) -> None:
     everything = AclBindingFilter(
         ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
     )
-    # librdkafka makes no error of SECURITY_DISABLED here, with Kafka neither
+    # librdkafka doesn't report SECURITY_DISABLED as an error here, with Kafka either
     assert confluent.describe_acls(everything).result(TIMEOUT_S) == []
     binding = AclBinding(
         ResourceType.TOPIC, "t", ResourcePatternType.LITERAL, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW
@@ -84,11 +84,11 @@ def test_confluent_kafka_is_told_that_there_are_no_acls(confluent: AdminClient) 
     assert refused.value.args[0].code() == ErrorCode.SECURITY_DISABLED
 
 
-def test_confluent_kafka_is_told_that_nobody_has_credentials(confluent: AdminClient) -> None:
+def test_confluent_kafka_lists_no_credentials(confluent: AdminClient) -> None:
     assert confluent.describe_user_scram_credentials().result(TIMEOUT_S) == {}
 
 
-def test_kafka_python_gives_a_topic_more_partitions_and_deletes_records(
+def test_kafka_python_adds_partitions_and_deletes_records(
     broker: BrokerProcess, topic: str, python: KafkaAdminClient
 ) -> None:
     fill(broker, topic)
@@ -114,6 +114,6 @@ def test_kafka_python_reads_sizes_producers_and_the_quorum(
     assert [voter["replica_id"] for voter in log["current_voters"]] == [log["leader_id"]]
 
 
-def test_kafka_python_is_told_that_nothing_moves_and_nobody_has_credentials(python: KafkaAdminClient) -> None:
+def test_kafka_python_lists_no_reassignments_and_no_credentials(python: KafkaAdminClient) -> None:
     assert python.list_partition_reassignments() == {}
     assert python.describe_user_scram_credentials() == {}

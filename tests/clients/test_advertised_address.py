@@ -1,6 +1,6 @@
-"""The address that clients are told to come back to.
+"""The address that the broker advertises to clients.
 
-A client from elsewhere is played in a network namespace of its own, in which the loopback device has a further address.
+A remote client is simulated in a separate network namespace, whose loopback device has an extra address.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from support.raw_client import RawClient
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
-#: Of the block that documentation may use: no real machine has it.
+#: From the range reserved for documentation, so no real machine has it.
 ELSEWHERE = "192.0.2.1"
 TESTS = Path(__file__).parents[1]
 
-#: Starts a broker on all addresses, asks it from elsewhere, and prints what it told.
+#: Starts a broker on all interfaces, connects as a remote client, and prints the advertised address.
 PROGRAM = f"""
 import json, sys
 from pathlib import Path
@@ -40,7 +40,7 @@ print(json.dumps([f"{{node.host}}:{{node.port}}", port]))
 
 
 def told_elsewhere(folder: Path, **settings: str) -> tuple[str, str]:
-    """What a client from elsewhere is told, and the broker's port."""
+    """The address advertised to a remote client, and the broker's port."""
     if shutil.which("ip") is None or shutil.which("unshare") is None:
         pytest.skip("needs ip and unshare")
     inside = f'ip link set lo up && ip addr add {ELSEWHERE}/32 dev lo && exec "$@"'
@@ -62,20 +62,20 @@ def told_here(broker: BrokerProcess) -> str:
     return f"{node.host}:{node.port}"
 
 
-def test_unset_a_client_is_told_the_address_by_which_it_came(broker: BrokerProcess) -> None:
+def test_by_default_a_client_gets_the_address_it_connected_to(broker: BrokerProcess) -> None:
     assert told_here(broker) == broker.bootstrap
 
 
-def test_unset_a_client_from_elsewhere_is_told_the_address_by_which_it_came(tmp_path: Path) -> None:
+def test_by_default_a_remote_client_gets_the_address_it_connected_to(tmp_path: Path) -> None:
     told, port = told_elsewhere(tmp_path)
     assert told == f"{ELSEWHERE}:{port}"
 
 
-def test_a_set_address_is_told_to_everybody(start_broker: StartBroker) -> None:
+def test_a_configured_address_is_advertised(start_broker: StartBroker) -> None:
     broker = start_broker({"advertised.listener": "kafka.example:9999"})
     assert told_here(broker) == "kafka.example:9999"
 
 
-def test_a_loopback_address_is_not_told_to_a_client_from_elsewhere(tmp_path: Path) -> None:
+def test_a_loopback_address_is_not_advertised_to_a_remote_client(tmp_path: Path) -> None:
     told, port = told_elsewhere(tmp_path, advertised_listener="localhost:9092")
     assert told == f"{ELSEWHERE}:{port}"

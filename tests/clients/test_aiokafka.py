@@ -19,7 +19,7 @@ SMALL_BATCHES = {"max_batch_size": 2000, "max_request_size": 1_000_000}
 
 
 async def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: Any) -> list[int | None]:
-    """Send ``records`` to partition 0; the offset that each was acknowledged with (None under acks=0)."""
+    """Send ``records`` to partition 0 and return their acknowledged offsets (None with acks=0)."""
     async with AIOKafkaProducer(bootstrap_servers=bootstrap, **SMALL_BATCHES, **config) as producer:
         pending = [
             await producer.send(topic, record.value, record.key, partition=0, headers=list(record.headers))
@@ -51,20 +51,20 @@ def round_trip(broker: BrokerProcess, topic: str, sent: Sequence[Sample], **conf
 
 @pytest.mark.parametrize("codec", [None, "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_sent_with_any_codec_comes_back(broker: BrokerProcess, topic: str, codec: str | None) -> None:
+def test_records_round_trip_with_every_codec(broker: BrokerProcess, topic: str, codec: str | None) -> None:
     sent = samples(RECORDS)
     check_same(round_trip(broker, topic, sent, compression_type=codec), sent)
 
 
 @pytest.mark.parametrize("config", [{"acks": 1}, {"acks": "all"}, {"enable_idempotence": True}], ids=str)
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_acknowledged_in_any_way_comes_back(broker: BrokerProcess, topic: str, config: dict[str, Any]) -> None:
+def test_records_round_trip_with_acks_or_idempotence(broker: BrokerProcess, topic: str, config: dict[str, Any]) -> None:
     sent = samples(RECORDS)
     check_same(round_trip(broker, topic, sent, **config), sent)
 
 
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_sent_without_acknowledgement_comes_back(broker: BrokerProcess, topic: str) -> None:
+def test_records_round_trip_without_acks(broker: BrokerProcess, topic: str) -> None:
     sent = samples(RECORDS)
 
     async def send() -> None:

@@ -1,4 +1,4 @@
-"""A data folder that is copied while its node works, as docs/backup.md says."""
+"""Copying a data folder while its node is running, as docs/backup.md describes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 
 
 class Writing:
-    """Writes numbers to two topics for as long as it is wanted: for a few keys to one, each by itself to the other."""
+    """A context manager that keeps writing keyed numbers to a compacted topic and a plain one."""
 
     def __init__(self, broker: BrokerProcess, keyed: str, plain: str) -> None:
         self.last: dict[bytes, int] = {}
@@ -83,7 +83,7 @@ def read(broker: BrokerProcess, topic: str) -> list[tuple[bytes | None, int]]:
         found.append((message.key(), int(message.value() or b"-1")))
 
 
-def test_a_copy_of_a_running_nodes_folder_has_all_that_was_acknowledged_before(
+def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_it(
     start_broker: StartBroker, tmp_path: Path
 ) -> None:
     broker = start_broker(ALWAYS_COMPACTING)

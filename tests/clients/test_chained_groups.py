@@ -1,4 +1,4 @@
-"""Three groups in a chain whose members come and go: each with another way of sharing out partitions."""
+"""A pipeline of three groups whose members come and go. Each group assigns its partitions differently."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_MEMBERS = 3
 POLL_S = 0.1
 RECORDS_PER_S = 200
 CHANGES_PER_S = 3
-#: What a live member may be told at a commit: a rebalance has begun, or is over, since it last polled.
+#: The errors that a live member's commit may get if a rebalance began or ended since its last poll.
 REBALANCED = {KafkaError.REBALANCE_IN_PROGRESS, KafkaError.ILLEGAL_GENERATION, KafkaError._ASSIGNMENT_LOST}
 #: Each group's own settings.
 WAYS: dict[str, dict[str, Any]] = {
@@ -76,7 +76,7 @@ class Worker:
             self._commit()
 
     def _commit(self) -> None:
-        """Commit; after a rebalance again, since in a cooperative one the member goes on with what it keeps."""
+        """Commit, and retry later after a rebalance: a cooperative member keeps some of its partitions."""
         try:
             self._consumer.commit(asynchronous=False)
             self._has_to_commit = False
@@ -121,7 +121,7 @@ class Stage:
 
 
 def values_of(bootstrap: str, topic: str, expected: set[bytes]) -> set[bytes]:
-    """Read the topic until all that's expected has come, or nothing comes for long."""
+    """Read the topic until all expected values have arrived or the time is up."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
     seen: set[bytes] = set()
@@ -133,7 +133,7 @@ def values_of(bootstrap: str, topic: str, expected: set[bytes]) -> set[bytes]:
 
 
 def lags(bootstrap: str, group: str, topic: str) -> list[int]:
-    """What the group has still to read, by partition."""
+    """The group's lag in each partition."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     partitions = [TopicPartition(topic, partition) for partition in range(PARTITIONS)]
     ends = admin.list_offsets({partition: OffsetSpec.latest() for partition in partitions})
@@ -146,7 +146,7 @@ def lags(bootstrap: str, group: str, topic: str) -> list[int]:
 
 
 def catch_up(bootstrap: str, stage: Stage) -> None:
-    """Wait until the group has committed all that there is."""
+    """Wait until the group has no lag."""
     deadline = time.monotonic() + PATIENCE_S
     while any(behind := lags(bootstrap, stage.group, stage.source)):
         assert time.monotonic() < deadline, f"{stage.group} is behind by {behind}"
@@ -155,10 +155,10 @@ def catch_up(bootstrap: str, stage: Stage) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seconds", [8, pytest.param(60, marks=[pytest.mark.soak, pytest.mark.timeout(240)])])
-def test_nothing_is_lost_on_its_way_through_groups_whose_members_come_and_go(
+def test_a_pipeline_loses_nothing_while_group_members_come_and_go(
     broker: BrokerProcess, seconds: int
 ) -> None:
-    """No live member is told that it is unknown, and what is committed was passed on."""
+    """No live member is rejected as unknown, and every committed record was forwarded."""
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     chance = random.Random(seed)
@@ -182,7 +182,7 @@ def test_nothing_is_lost_on_its_way_through_groups_whose_members_come_and_go(
         time.sleep(chance.random() / CHANGES_PER_S)
     assert values_of(broker.bootstrap, topics[-1], sent) == sent
     for stage in stages:
-        # what a rebalance kept from being committed comes again
+        # records whose commit failed in a rebalance are redelivered
         catch_up(broker.bootstrap, stage)
         stage.ends()
         assert lags(broker.bootstrap, stage.group, stage.source) == [0] * PARTITIONS

@@ -1,4 +1,4 @@
-"""A broker passes on what clients compressed, whether or not it could unpack it itself."""
+"""A broker passes compressed batches through, even if it can't decompress them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from support.samples import check_same, samples
 from support.topics import make_topic
 
 RECORDS = 300
-#: ``walrusmq`` as it is installed without the extra ``codecs``: nothing that knows snappy and zstd can be imported.
+#:  ``walrusmq`` as it is installed without the extra ``codecs``: no snappy or zstd library can be imported.
 WITHOUT_CODECS = """
 import sys
 sys.modules.update(dict.fromkeys(("cramjam", "snappy", "zstandard")))

@@ -26,7 +26,7 @@ KEYS = 50
 COMMITS = 100
 SOAK_KEYS = 1000
 SOAK_TURNS = 10_000
-#: Of more than 60 MB: the open segment, which isn't compacted, and little else.
+#: What may remain of more than 60 MB: the open segment, which isn't compacted, and little else.
 SOAK_BYTES = 12_000_000
 READERS = 2
 UPDATES_UNDER_READERS = 5_000
@@ -37,7 +37,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 class KeyedProducer(SteadyProducer):
-    """It sends numbered values for a few keys; the model knows what it has sent."""
+    """Sends numbered values for a few keys, and records them in the model."""
 
     def __init__(self, bootstrap: str, topic: str, chance: random.Random) -> None:
         super().__init__(bootstrap, topic, compression_type="lz4")
@@ -82,14 +82,14 @@ def read_to_end(bootstrap: str, topic: str, end: int | None = None) -> list[Reco
 
 
 class Reading(NamedTuple):
-    """What was found before an offset that was the end when the reading began; ``end_after`` was it afterwards."""
+    """One read up to ``end``, the end offset when it began. ``end_after`` is the end offset when it finished."""
 
     end: int
     found: list[Record]
     end_after: int
 
     def check(self, written: dict[bytes | None, list[int]]) -> None:
-        """Of each key the last value is there, but where a later one has come during the reading."""
+        """Check that each key's last value was read, unless a newer one arrived during the read."""
         offsets = [record.offset for record in self.found]
         assert offsets == sorted(set(offsets))
         read = {record.key: record.offset for record in self.found}
@@ -100,7 +100,7 @@ class Reading(NamedTuple):
 
 
 def send_until_compacted(producer: KeyedProducer, broker: BrokerProcess, times: int) -> None:
-    """Send on until this life of the broker has compacted so often."""
+    """Keep sending until the broker has compacted ``times`` times since it started."""
     while broker.metric("walrus_compactions_total") < times:
         enough = producer.acknowledged + 100
         producer.send_until(lambda enough=enough: producer.acknowledged >= enough)  # type: ignore[misc]
@@ -111,7 +111,7 @@ def compacted_topic(broker: BrokerProcess) -> str:
 
 
 @pytest.mark.parametrize("kills", [KILLS, pytest.param(SOAK_KILLS, marks=pytest.mark.soak)])
-def test_kills_at_any_moment_lose_no_keys_last_value(start_broker: StartBroker, kills: int) -> None:
+def test_the_last_value_of_every_key_survives_kills_at_random_moments(start_broker: StartBroker, kills: int) -> None:
     seed = time.time_ns()
     print(f"seed {seed}")
     chance = random.Random(seed)
@@ -137,7 +137,7 @@ def test_kills_at_any_moment_lose_no_keys_last_value(start_broker: StartBroker, 
     assert "Traceback" not in broker.log_text()
 
 
-def test_committed_offsets_are_compacted_and_stay_exact_over_a_kill(start_broker: StartBroker) -> None:
+def test_committed_offsets_are_compacted_and_survive_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker({**QUICK, "max.segment.entries": 50, "offsets.topic.num.partitions": 1})
     topic = make_topic(broker, partitions=2)
     members = {
@@ -161,7 +161,7 @@ def test_committed_offsets_are_compacted_and_stay_exact_over_a_kill(start_broker
 
 
 def wait_until_small(folder: Path, size_bytes: int) -> int:
-    """Return the size of a partition's logs once it is no more than that."""
+    """Wait until a partition's logs have shrunk to ``size_bytes``, and return their size."""
     deadline = time.monotonic() + PATIENCE_S
     while (size := sum(size_of(path) for path in folder.glob("*.log"))) > size_bytes:
         assert time.monotonic() < deadline, f"{size} bytes are left"
@@ -170,15 +170,15 @@ def wait_until_small(folder: Path, size_bytes: int) -> int:
 
 
 def size_of(path: Path) -> int:
-    """0 for a file that has gone meanwhile."""
+    """The file's size, or 0 if it was just deleted."""
     try:
         return path.stat().st_size
     except FileNotFoundError:
         return 0
 
 
-def test_readers_read_on_while_segments_are_swapped_under_them(start_broker: StartBroker) -> None:
-    """They find each key's last value, whole batches, and offsets that grow, however often a segment is replaced."""
+def test_reads_stay_correct_while_compaction_replaces_segments(start_broker: StartBroker) -> None:
+    """Readers get each key's last value, intact batches and increasing offsets."""
     broker = start_broker(QUICK)
     topic = compacted_topic(broker)
     producer = KeyedProducer(broker.bootstrap, topic, random.Random(2))
@@ -209,7 +209,7 @@ def test_readers_read_on_while_segments_are_swapped_under_them(start_broker: Sta
     assert "Traceback" not in broker.log_text()
 
 
-def test_many_updates_of_a_few_keys_become_small(start_broker: StartBroker) -> None:
+def test_many_updates_of_a_few_keys_compact_to_a_small_log(start_broker: StartBroker) -> None:
     broker = start_broker({**QUICK, "max.segment.entries": 2_000})
     topic = make_topic(broker, cleanup_policy="compact", walrus_segment_entries="2000")
     producer = KeyedProducer(broker.bootstrap, topic, random.Random(1))
@@ -226,8 +226,8 @@ def test_many_updates_of_a_few_keys_become_small(start_broker: StartBroker) -> N
 
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
-def test_ten_million_updates_of_a_thousand_keys_become_small(start_broker: StartBroker) -> None:
-    """With the settings that a node has by itself, but for how often it looks."""
+def test_ten_million_updates_of_a_thousand_keys_compact_to_a_small_log(start_broker: StartBroker) -> None:
+    """Uses the default settings, except for the check intervals."""
     broker = start_broker({"monitor.check.ms": 1000, "log.cleaner.backoff.ms": 1000})
     topic = make_topic(broker, cleanup_policy="compact", walrus_segment_entries="1000000")
     producer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "lz4", "linger.ms": 20})

@@ -1,7 +1,7 @@
-"""What applications do with Kafka, with each client: every cell of the table in compatibility.md, measured anew.
+"""Measures every cell of the client table in compatibility.md.
 
-Each cell is measured at one of four nodes: one that is alone, and three that are a cluster. Each client and each
-feature meets all four; the soak has each cell at each.
+Each cell runs against one of four nodes: a single node, or one of a three-node cluster. Every client and every feature
+is tested on all four. Soak runs test every cell on every node.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CELLS = [
     for feature in FEATURES
 ]
 Measuring = tuple[Cells, dict[str, str]]
-"""What runs, and why some clients don't."""
+"""The running cells, and the reasons why some clients can't run."""
 
 
 @pytest.fixture(scope="module")
@@ -43,11 +43,11 @@ def page() -> Table:
 def measuring(
     broker: BrokerProcess, workshop: Workshop, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Measuring]:
-    """All cells that were selected, measured at once."""
+    """All cells that were selected, measured concurrently."""
     chosen = [
         item.callspec.params["cell"]
         for item in request.session.items
-        if isinstance(item, pytest.Function) and item.function is test_a_client_has_what_the_page_says
+        if isinstance(item, pytest.Function) and item.function is test_each_client_behaves_as_documented
     ]
     with cluster(tmp_path_factory.mktemp("cluster"), NODES - 1) as others:
         eventually(lambda: others.voters(1) == set(others.nodes))
@@ -57,7 +57,7 @@ def measuring(
 
 
 @pytest.mark.parametrize("cell", CELLS)
-def test_a_client_has_what_the_page_says(measuring: Measuring, page: Table, cell: Cell) -> None:
+def test_each_client_behaves_as_documented(measuring: Measuring, page: Table, cell: Cell) -> None:
     cells, absent = measuring
     if cell.name in absent:
         pytest.skip(absent[cell.name])
@@ -65,7 +65,7 @@ def test_a_client_has_what_the_page_says(measuring: Measuring, page: Table, cell
     assert outcome.verdict.value == page[cell.name].verdicts[cell.feature], outcome.remark
 
 
-def test_every_client_and_every_feature_meets_every_node() -> None:
+def test_every_client_and_every_feature_is_tested_on_every_node() -> None:
     addresses = [str(node) for node in range(NODES)]
     for name in CLIENTS:
         assert {Cell(name, feature).bootstrap(addresses) for feature in FEATURES} == set(addresses)
@@ -80,14 +80,14 @@ def a_row(verdict: Verdict) -> Row:
     return row
 
 
-def test_a_table_is_read_as_it_was_written() -> None:
+def test_a_table_round_trips_through_the_page() -> None:
     table = {"one": a_row(Verdict.PASS), "other": a_row(Verdict.MISSING)}
     table["other"].add("groups", Outcome(Verdict.NOT_IN_CLIENT, "it has no groups, and says so"))
     assert documented(renewed("# Page\n<!-- measured: clients -->\n<!-- end -->\nmore\n", table)) == table
 
 
 @pytest.mark.parametrize("verdict", [Verdict.MISSING, Verdict.NOT_IN_CLIENT])
-def test_only_what_passed_before_can_be_worse(verdict: Verdict) -> None:
+def test_only_a_cell_that_used_to_pass_counts_as_a_regression(verdict: Verdict) -> None:
     now = {"one": a_row(Verdict.PASS)}
     now["one"].add("lag", Outcome(verdict, "a lag of 3"))
     assert worse({"one": a_row(Verdict.PASS)}, now) == [f"one, lag: {verdict.value} (a lag of 3)"]

@@ -1,4 +1,4 @@
-"""What was acknowledged is what can be read, under many writers and while segments roll all the time."""
+"""Every acknowledged record is readable, with many producers and constant rollovers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ RECORDS_EACH = 300
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def test_32_producers_over_tiny_segments_lose_and_double_nothing(start_broker: StartBroker) -> None:
+def test_32_producers_on_tiny_segments_neither_lose_nor_duplicate_records(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker)
 

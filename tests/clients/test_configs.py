@@ -1,4 +1,4 @@
-"""Configs as admin clients read and change them, and what they then do to a producer."""
+"""Reading and changing configs with admin clients, and how configs affect producers."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def replace_all(admin: AdminClient, topic: str, **values: str) -> None:
     future.result(TIMEOUT_S)
 
 
-def test_both_ways_to_set_a_topics_config_give_the_same_and_the_old_one_resets_the_others(
+def test_both_alter_apis_set_a_topic_config_and_the_legacy_one_resets_the_rest(
     broker: BrokerProcess, admin: AdminClient
 ) -> None:
     one, other = make_topic(broker), make_topic(broker)
@@ -73,8 +73,8 @@ def test_both_ways_to_set_a_topics_config_give_the_same_and_the_old_one_resets_t
     assert described(admin, ResourceType.TOPIC, other) == described(admin, ResourceType.TOPIC, one)
 
 
-def test_what_consoles_read_of_a_broker_is_there_and_true(start_broker: StartBroker) -> None:
-    """Names that others lack, and the feature by which consoles tell the version."""
+def test_the_broker_configs_that_consoles_read_are_correct(start_broker: StartBroker) -> None:
+    """Covers configs that other brokers lack, and the feature that consoles use to detect the version."""
     broker = start_broker(
         {
             "num.partitions": 3,
@@ -100,7 +100,7 @@ def test_what_consoles_read_of_a_broker_is_there_and_true(start_broker: StartBro
     assert "metadata.version" in {feature.name for feature in offered.finalized_features}
 
 
-def test_a_producer_learns_that_a_compacted_topic_takes_no_record_without_a_key(broker: BrokerProcess) -> None:
+def test_a_compacted_topic_rejects_records_without_a_key(broker: BrokerProcess) -> None:
     topic = make_topic(broker, cleanup_policy="compact")
     outcomes: list[KafkaError | None] = []
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0})

@@ -14,7 +14,7 @@ PATIENCE_S = 20.0
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_what_an_idempotent_producer_sends_with_any_codec_comes_back(
+def test_idempotent_records_round_trip_with_every_codec(
     broker: BrokerProcess, topic: str, codec: str
 ) -> None:
     sent = samples(RECORDS)
@@ -25,7 +25,7 @@ def test_what_an_idempotent_producer_sends_with_any_codec_comes_back(
 
 @pytest.mark.parametrize("acks", ["0", "1", "all"])
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_sent_with_any_acks_comes_back(broker: BrokerProcess, topic: str, acks: str) -> None:
+def test_records_round_trip_with_every_acks_setting(broker: BrokerProcess, topic: str, acks: str) -> None:
     sent = samples(RECORDS)
     offsets = produce(broker.bootstrap, topic, sent, acks=acks)
     if acks != "0":
@@ -41,14 +41,14 @@ def test_reading_may_start_at_any_offset(broker: BrokerProcess, topic: str, firs
     check_same(received, sent[first_offset:], first_offset)
 
 
-def test_a_consumer_that_waits_at_the_end_gets_what_comes(broker: BrokerProcess, topic: str) -> None:
+def test_records_from_two_successive_producers_are_read_in_order(broker: BrokerProcess, topic: str) -> None:
     sent = samples(300, large=1)
     produce(broker.bootstrap, topic, sent)
     produce(broker.bootstrap, topic, sent)
     check_same(consume(broker.bootstrap, topic, 600), [*sent, *sent])
 
 
-def test_records_without_key_and_value_are_records_too(broker: BrokerProcess, topic: str) -> None:
+def test_null_and_empty_keys_and_values_round_trip(broker: BrokerProcess, topic: str) -> None:
     sent = [
         Sample(None, None),
         Sample(None, b""),
@@ -60,7 +60,7 @@ def test_records_without_key_and_value_are_records_too(broker: BrokerProcess, to
     check_same(consume(broker.bootstrap, topic, len(sent)), sent)
 
 
-def test_a_producer_with_a_transactional_id_shows_why_it_cannot_begin(broker: BrokerProcess) -> None:
+def test_a_transactional_producer_gets_a_clear_error(broker: BrokerProcess) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "x", "log_level": 0})
     with pytest.raises(KafkaException, match="doesn't support transactions yet"):
         producer.init_transactions(PATIENCE_S)

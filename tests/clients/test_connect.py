@@ -19,7 +19,7 @@ from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 from support.broker_process import BrokerProcess, StartBroker
 from support.confluent import consume, end_offset
 
-#: A worker starts in some seconds, and waits for the session of a killed one to end.
+#: A worker takes a few seconds to start, then waits for the killed worker's session to expire.
 PATIENCE_S = 90.0
 POLL_S = 0.2
 CONNECT = Client("Kafka Connect", lambda: "as in build.sh", "connect", "connect")
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
 
 @pytest.fixture
 def command(workshop: Workshop) -> list[str]:
-    """What runs a worker."""
+    """The command that runs a worker."""
     try:
         return workshop.command(CONNECT)
     except NotHere as reason:
@@ -45,13 +45,13 @@ def free_port() -> int:
 
 
 class Worker:
-    """Kafka Connect's REST interface at a port of its own."""
+    """A client of a worker's REST API."""
 
     def __init__(self, port: int) -> None:
         self._address = f"http://127.0.0.1:{port}/"
 
     def ask(self, path: str, body: Any = None) -> Any:
-        """What stands there, or comes of putting ``body`` there; None while there is nothing, or nobody."""
+        """GET the path, or PUT ``body`` to it. Return None on an HTTP or connection error."""
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self._address + path, data, {"Content-Type": "application/json"})
         request.method = "GET" if data is None else "PUT"
@@ -66,19 +66,19 @@ class Worker:
             raise
 
     def states(self) -> set[str]:
-        """Of the connector and its tasks."""
+        """The states of the connector and its tasks."""
         found = self.ask(f"{CONNECTOR}/status")
         return {found["connector"]["state"], *(task["state"] for task in found["tasks"])} if found else set()
 
     def position(self) -> int:
-        """How many bytes of its file the connector has stored as read."""
+        """The connector's committed position in its file, in bytes."""
         found = self.ask(f"{CONNECTOR}/offsets") or {"offsets": []}
         return max((each["offset"]["position"] for each in found["offsets"]), default=0)
 
 
 @contextmanager
 def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path) -> Iterator[Worker]:
-    """A worker that is killed in the end."""
+    """Run a worker, and kill it on exit."""
     port = free_port()
     settings = {
         "bootstrap.servers": broker.bootstrap,
@@ -116,7 +116,7 @@ def wait_for(is_so: Callable[[], object], folder: Path) -> None:
         time.sleep(POLL_S)
 
 
-def test_a_worker_goes_on_after_a_kill_where_it_was(
+def test_a_killed_worker_resumes_where_it_left_off(
     start_broker: StartBroker, command: list[str], tmp_path: Path
 ) -> None:
     """A file source; the broker is restarted too."""

@@ -1,4 +1,4 @@
-"""SIGKILL at random moments: what was acknowledged stays, once, in order, at its offset."""
+"""SIGKILL at random moments: every acknowledged record survives once, in order, at its offset."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from support.steady_producer import SteadyProducer
 from support.stored_segments import check_chain
 from support.topics import make_topic
 
-#: The longest that a producer goes on after the moment is chosen in which its broker is killed.
+#: The maximum random delay before each kill.
 MAX_DELAY_S = 0.05
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 class NumberingProducer(SteadyProducer):
-    """It numbers its records and notes where each was acknowledged."""
+    """Numbers its records and notes where each was acknowledged."""
 
     def __init__(self, bootstrap: str, topic: str) -> None:
         super().__init__(bootstrap, topic)
@@ -52,7 +52,7 @@ def crash_again_and_again(
 
 
 def check_all_there(broker: BrokerProcess, topic: str, producer: NumberingProducer) -> None:
-    """Everything was acknowledged in the end: so everything is there, once, in order, where the broker said."""
+    """Check that every record was acknowledged, and is stored once, in order, at its acknowledged offset."""
     assert producer.offsets == {number: number for number in range(producer.sent)}
     assert end_offset(broker.bootstrap, topic) == producer.sent
     received = consume(broker.bootstrap, topic, producer.sent, check_crcs=True)
@@ -63,17 +63,17 @@ def check_all_there(broker: BrokerProcess, topic: str, producer: NumberingProduc
 
 @pytest.fixture
 def chance(request: pytest.FixtureRequest) -> random.Random:
-    """Randomness whose seed a failure prints."""
+    """A random generator whose seed is printed on failure."""
     seed = time.time_ns()
     print(f"seed {seed}")
     return random.Random(seed)
 
 
 @pytest.mark.parametrize("kills", [12, pytest.param(100, marks=pytest.mark.soak)])
-def test_kills_under_an_idempotent_producer_lose_and_double_nothing(
+def test_kills_neither_lose_nor_duplicate_idempotent_records(
     start_broker: StartBroker, chance: random.Random, kills: int
 ) -> None:
-    """Index files are cut, too, after every other kill."""
+    """Every other kill also damages the index files."""
     broker = start_broker()
     topic = make_topic(broker)
     damages = itertools.cycle([lambda: None, lambda: cut_indexes(broker.data, chance)])
@@ -84,7 +84,7 @@ def test_kills_under_an_idempotent_producer_lose_and_double_nothing(
 
 
 def cut_indexes(data: Path, chance: random.Random) -> None:
-    """Cut some index files at any byte, remove some, and leave empty ones for segments that never were."""
+    """Truncate some index files, delete some, and add empty ones for segments that never existed."""
     for index in sorted((data / "topics").glob("*/*")):
         if index.suffix not in (".index", ".times"):
             continue
@@ -97,7 +97,7 @@ def cut_indexes(data: Path, chance: random.Random) -> None:
         (folder / f"{chance.randint(10**6, 10**7):010}.index").touch()
 
 
-def test_starts_in_a_row_find_the_same(start_broker: StartBroker) -> None:
+def test_repeated_restarts_keep_the_same_records(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker)
     producer = NumberingProducer(broker.bootstrap, topic)

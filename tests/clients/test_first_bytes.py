@@ -1,4 +1,4 @@
-"""What a broker does with the first bytes of clients from the future, and of what is no Kafka client."""
+"""How a broker handles the first bytes from newer clients, and from programs that aren't Kafka clients."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ REQUEST = ApiVersionsRequest(client_software_name="raw", client_software_version
 
 
 def header(key: int, version: int) -> bytes:
-    """A request header as it begins in any version: key, version, correlation id 7, no client id."""
+    """The header fields common to all versions: key, version, correlation id 7, no client id."""
     return struct.pack(">hhih", key, version, 7, -1)
 
 
@@ -41,7 +41,7 @@ def test_api_versions_is_answered_in_every_version_with_a_plain_header(broker: B
         assert offered[API_VERSIONS_KEY][0] == 0
 
 
-def test_an_api_versions_from_the_future_is_told_what_there_is_and_stays(broker: BrokerProcess) -> None:
+def test_a_newer_api_versions_request_gets_the_supported_versions_and_stays_connected(broker: BrokerProcess) -> None:
     with RawClient(broker.bootstrap) as client:
         client.send_frame(header(API_VERSIONS_KEY, UNKNOWN_VERSION) + b"\x00whatever comes then")
         frame = client.receive_frame()
@@ -54,7 +54,7 @@ def test_an_api_versions_from_the_future_is_told_what_there_is_and_stays(broker:
 
 
 @pytest.mark.parametrize(("key", "version"), [(METADATA_KEY, UNKNOWN_VERSION), (12345, 0)])
-def test_another_api_or_version_that_is_not_offered_closes_the_connection(
+def test_any_other_unsupported_api_or_version_closes_the_connection(
     broker: BrokerProcess, key: int, version: int
 ) -> None:
     with RawClient(broker.bootstrap) as client:
@@ -72,7 +72,7 @@ def test_another_api_or_version_that_is_not_offered_closes_the_connection(
     ],
     ids=["HTTP", "TLS", "2 GB", "negative"],
 )
-def test_what_is_no_request_is_closed_with_one_line_that_says_what_it_looks_like(
+def test_non_kafka_traffic_is_disconnected_and_identified_in_one_log_line(
     broker: BrokerProcess, sent: bytes, told: str
 ) -> None:
     before = len(broker.log_text())
@@ -83,7 +83,7 @@ def test_what_is_no_request_is_closed_with_one_line_that_says_what_it_looks_like
     assert told in line
 
 
-def test_random_bytes_close_their_connection_and_disturb_nobody(broker: BrokerProcess) -> None:
+def test_random_bytes_do_not_affect_other_connections(broker: BrokerProcess) -> None:
     with RawClient(broker.bootstrap) as healthy:
         before = len(broker.log_text())
         for _ in range(100):

@@ -1,4 +1,4 @@
-"""The first consumer group of a new node: nothing to set, nothing to wait for."""
+"""The first consumer group on a new node needs no configuration and starts without delay."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ INTERNAL_TOPIC = "__consumer_offsets"
 def test_the_first_group_of_a_new_node_reads_within_a_second(
     start_broker: StartBroker, workshop: Workshop, name: str
 ) -> None:
-    """Where internal topics want three replicas, groups hang on one node without a word."""
+    """If internal topics required three replicas, groups would hang silently on a single node."""
     broker = start_broker()
     try:
         command = workshop.command(CLIENTS[name])
@@ -47,7 +47,7 @@ def read_first(bootstrap: str, topic: str, group: str) -> float:
     return took_s
 
 
-def test_no_group_waits_for_members_that_may_come(broker: BrokerProcess, topic: str) -> None:
+def test_there_is_no_initial_rebalance_delay(broker: BrokerProcess, topic: str) -> None:
     """Kafka's default is to wait three seconds."""
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce(topic, b"one")
@@ -60,7 +60,7 @@ def test_no_group_waits_for_members_that_may_come(broker: BrokerProcess, topic: 
     assert configs["group.initial.rebalance.delay.ms"].value == "0"
 
 
-def test_a_group_reads_a_topic_that_is_made_after_it_subscribed_by_pattern(broker: BrokerProcess) -> None:
+def test_a_pattern_subscription_picks_up_a_topic_created_later(broker: BrokerProcess) -> None:
     consumer = Consumer(
         {
             "bootstrap.servers": broker.bootstrap,

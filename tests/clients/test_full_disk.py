@@ -1,4 +1,4 @@
-"""A full disk refuses writes, stays readable, and is written to again as soon as there is room."""
+"""A full disk refuses writes, stays readable, and accepts writes again as soon as there is space."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What members of groups see of one another: static members, groups beside groups, foreign protocols."""
+"""Group membership: static members, independent groups, and non-consumer protocols."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ async def read_twice(broker: BrokerProcess, topic: str) -> list[list[bytes]]:
 
 
 def test_two_groups_each_read_all_of_a_topic(broker: BrokerProcess, topic: str) -> None:
-    """With fakes, only the first group got the records."""
+    """Some fake brokers deliver the records to the first group only."""
     values = produce(broker, topic)
     assert asyncio.run(read_twice(broker, topic)) == [values, values]
 
@@ -125,8 +125,8 @@ def join(client: RawClient, group: str, member_id: str, metadata: bytes) -> Join
 
 
 @pytest.mark.parametrize("metadata", [b"", bytes(range(256))])
-def test_a_group_of_a_foreign_protocol_passes_bytes_through(broker: BrokerProcess, metadata: bytes) -> None:
-    """Schema registries choose their leader so."""
+def test_a_group_with_a_custom_protocol_passes_bytes_through(broker: BrokerProcess, metadata: bytes) -> None:
+    """This is how schema registries elect their leader."""
     assignment = metadata[::-1]
     group = f"registry-{len(metadata)}"
     with RawClient(broker.bootstrap) as client:

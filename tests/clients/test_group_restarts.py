@@ -1,4 +1,4 @@
-"""A broker is restarted in the middle of a group's life: its members go on, and what they committed is exact."""
+"""A broker restarts while a group is running. The members resume, and their committed offsets are exact."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def produce(bootstrap: str, topic: str, numbers: range) -> None:
 
 
 def restart(broker: BrokerProcess, ending: str) -> float:
-    """End the broker that way and start it again; the time at which it is ready."""
+    """Kill or stop the broker, start it again, and return the time when it was ready."""
     getattr(broker, ending)()
     time.sleep(DOWN_S)
     broker.start()
@@ -40,14 +40,14 @@ def restart(broker: BrokerProcess, ending: str) -> float:
 
 
 class Members:
-    """Two members that commit behind each record, and what they know to be committed."""
+    """Two members that commit after each record and track which commits succeeded."""
 
     def __init__(self, broker: BrokerProcess, topic: str, *, is_static: bool) -> None:
         self.seen: list[int] = []
         self.resumed: dict[int, float] = {}
         """When each member got its first record since this was cleared."""
         self.confirmed: dict[int, int] = {}
-        """The offset of the last commit of each partition that was confirmed."""
+        """The last confirmed commit for each partition."""
         self.tried: dict[int, set[int]] = defaultdict(set)
         """Offsets of later commits whose outcome isn't known."""
         self.consumers = [
@@ -100,7 +100,7 @@ class Members:
 @pytest.mark.parametrize(
     ("ending", "is_static"), [("kill", False), ("stop", True)], ids=["kill-dynamic", "stop-static"]
 )
-def test_members_go_on_within_a_session_and_commits_are_exact(
+def test_members_resume_within_a_session_and_commits_are_exact(
     start_broker: StartBroker, ending: str, is_static: bool
 ) -> None:
     broker = start_broker()
@@ -134,7 +134,7 @@ def test_members_go_on_within_a_session_and_commits_are_exact(
     members.close()
 
 
-def test_members_of_aiokafka_go_on_too(start_broker: StartBroker) -> None:
+def test_aiokafka_members_resume_after_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker, partitions=PARTITIONS)
     asyncio.run(go_on(broker, topic))

@@ -1,4 +1,4 @@
-"""Consumer groups of real clients: their first record, members that come and go, commits over restarts."""
+"""Consumer groups of real clients: their first record, members that come and go, commits across restarts."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def consumer(bootstrap: str, group: str, **config: Any) -> Consumer:
 
 
 def produce(bootstrap: str, topic: str, values: list[bytes], partitions: int = 1) -> None:
-    """One after the other to each of so many partitions."""
+    """Send the values to the partitions round-robin."""
     producer = Producer({"bootstrap.servers": bootstrap})
     for index, value in enumerate(values):
         producer.produce(topic, value, partition=index % partitions)
@@ -82,7 +82,7 @@ def test_members_share_partitions_and_take_over_from_those_that_leave(broker: Br
     members[0].close()
 
 
-def test_committed_offsets_are_there_after_a_kill(start_broker: StartBroker) -> None:
+def test_committed_offsets_survive_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker)
     produce(broker.bootstrap, topic, [str(i).encode() for i in range(20)])

@@ -1,4 +1,4 @@
-"""Clients that stall, flood or never read cost bounded memory and hold up nobody."""
+"""Clients that stall, flood or never read use bounded memory and don't delay other clients."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ SECOND_BYTE_AFTER_S = 0.01
 
 
 def serves_others(broker: BrokerProcess) -> bool:
-    """Whether a stock client gets a record through just now."""
+    """Whether a stock client can produce and consume a record right now."""
     topic = make_topic(broker)
     produce(broker.bootstrap, topic, [Sample(b"k", b"v")])
     return consume(broker.bootstrap, topic, 1) == [Received(0, Sample(b"k", b"v"))]
 
 
-def test_a_thousand_clients_that_announce_a_frame_and_fall_silent_are_cheap_and_end(
+def test_a_thousand_stalled_clients_use_little_memory_and_are_disconnected(
     start_broker: StartBroker,
 ) -> None:
     broker = start_broker({"connections.max.idle.ms": 3000})
@@ -51,8 +51,8 @@ def test_a_thousand_clients_that_announce_a_frame_and_fall_silent_are_cheap_and_
         assert all(client.is_closed_by_peer() for client in clients)
 
 
-def test_a_batch_that_no_client_can_read_keeps_consumers_only_for_a_moment(start_broker: StartBroker) -> None:
-    """librdkafka's consumers stop there without an error."""
+def test_consumers_get_past_a_malformed_batch(start_broker: StartBroker) -> None:
+    """Left alone, librdkafka's consumers would stall there without an error."""
     broker = start_broker()
     topic = make_topic(broker)
     produce(broker.bootstrap, topic, [Sample(b"k", b"before")])
@@ -65,7 +65,7 @@ def test_a_batch_that_no_client_can_read_keeps_consumers_only_for_a_moment(start
     assert [received.offset for received in consume(broker.bootstrap, topic, 3)] == [0, 1, 3]
 
 
-def test_a_client_that_sends_byte_by_byte_is_served_and_disturbs_nobody(start_broker: StartBroker) -> None:
+def test_a_client_that_sends_byte_by_byte_is_served_without_blocking_others(start_broker: StartBroker) -> None:
     broker = start_broker()
     with RawClient(broker.bootstrap) as slow:
         slow.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -78,7 +78,7 @@ def test_a_client_that_sends_byte_by_byte_is_served_and_disturbs_nobody(start_br
         assert slow.receive_frame()[:4] == b"\x00\x00\x00\x07"
 
 
-def test_a_client_that_never_reads_its_answers_is_held_back(start_broker: StartBroker) -> None:
+def test_a_client_that_never_reads_its_responses_gets_backpressure(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker, walrus_segment_entries="1000000")
     value = bytes(900_000)
@@ -103,7 +103,7 @@ def test_a_client_that_never_reads_its_answers_is_held_back(start_broker: StartB
         assert broker.memory_mb() - before_mb < MAX_GROWTH_MB
 
 
-def test_a_slow_fetch_holds_up_no_other_connection(start_broker: StartBroker) -> None:
+def test_waiting_fetches_do_not_block_other_connections(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker)
     partition = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1000)
@@ -136,7 +136,7 @@ def test_a_batch_above_the_topics_limit_is_error_10_and_not_stored(start_broker:
     assert consume(broker.bootstrap, topic, 1) == [Received(0, Sample(None, b"small"))]
 
 
-def test_more_connections_than_files_may_be_open_leave_enough_for_segments(start_broker: StartBroker) -> None:
+def test_a_connection_flood_leaves_enough_file_descriptors_for_segments(start_broker: StartBroker) -> None:
     few_files = ["sh", "-c", 'ulimit -n 256 && exec "$0" "$@"', *installed_command()]
     broker = start_broker(command=few_files)
     topics = [make_topic(broker) for _ in range(20)]
@@ -156,10 +156,10 @@ def test_more_connections_than_files_may_be_open_leave_enough_for_segments(start
     assert len(broker.log_text().splitlines()) < 100
 
 
-def test_where_hardly_any_files_may_be_open_a_flood_is_told_of_plainly(start_broker: StartBroker) -> None:
+def test_a_flood_under_a_tiny_file_limit_is_logged_clearly(start_broker: StartBroker) -> None:
     broker = start_broker(command=["sh", "-c", 'ulimit -n 64 && exec "$0" "$@"', *installed_command()])
     with ExitStack() as stack, RawClient(broker.bootstrap) as first:
-        first.ask(MetadataRequest(topics=[]), 8)  # what serves it has to be loaded from files
+        first.ask(MetadataRequest(topics=[]), 8)  # import the handler while files can still be opened
         for _ in range(100):
             stack.enter_context(socket.socket()).connect(first.socket.getpeername())
         assert first.ask(MetadataRequest(topics=[]), 8).brokers
@@ -170,7 +170,7 @@ def test_where_hardly_any_files_may_be_open_a_flood_is_told_of_plainly(start_bro
     assert "Traceback" not in broker.log_text()
 
 
-def test_an_idle_connection_above_the_limit_gives_way_and_is_counted(start_broker: StartBroker) -> None:
+def test_an_idle_connection_is_evicted_and_counted_at_the_connection_limit(start_broker: StartBroker) -> None:
     broker = start_broker({"max.connections": 20})
     with ExitStack() as stack:
         clients = [stack.enter_context(RawClient(broker.bootstrap)) for _ in range(20)]

@@ -1,4 +1,4 @@
-"""Idempotent producers, on the wire: duplicates are stored once, gaps refused, ids never given twice."""
+"""Idempotent producers, on the wire: duplicates are stored once, gaps refused, ids never reused."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ def test_a_gap_in_the_sequence_is_refused(broker: BrokerProcess, topic: str) -> 
     assert end_offset(broker.bootstrap, topic) == 3
 
 
-def test_a_producer_that_the_partition_does_not_know_may_start_anywhere(broker: BrokerProcess, topic: str) -> None:
+def test_an_unknown_producer_may_start_at_any_sequence(broker: BrokerProcess, topic: str) -> None:
     with RawClient(broker.bootstrap) as client:
         assert send(client, topic, new_producer_id(client), 1000).error_code == 0
 
 
-def test_a_duplicate_is_known_after_rollovers(broker: BrokerProcess, topic: str) -> None:
+def test_a_duplicate_is_detected_after_rollovers(broker: BrokerProcess, topic: str) -> None:
     with RawClient(broker.bootstrap) as client:
         producer_id, other = new_producer_id(client), new_producer_id(client)
         first = send(client, topic, producer_id, 0)
@@ -67,7 +67,7 @@ def test_a_duplicate_is_known_after_rollovers(broker: BrokerProcess, topic: str)
 
 
 @pytest.mark.parametrize("way_down", ["kill", "stop"])
-def test_sequences_are_known_and_ids_stay_taken_after_a_restart(start_broker: StartBroker, way_down: str) -> None:
+def test_sequences_and_producer_ids_survive_a_restart(start_broker: StartBroker, way_down: str) -> None:
     broker = start_broker()
     topic = make_topic(broker)
     with RawClient(broker.bootstrap) as client:

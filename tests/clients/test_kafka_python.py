@@ -42,7 +42,7 @@ def consume(bootstrap: str, topic: str, count: int) -> list[Received]:
 
 @pytest.mark.parametrize("codec", [None, "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_sent_with_any_codec_and_the_defaults_comes_back(
+def test_records_round_trip_with_every_codec(
     broker: BrokerProcess, topic: str, codec: str | None
 ) -> None:
     sent = samples(RECORDS)
@@ -52,7 +52,7 @@ def test_what_is_sent_with_any_codec_and_the_defaults_comes_back(
 
 @pytest.mark.parametrize("acks", [0, 1, "all"])
 @pytest.mark.usefixtures("rolls_over")
-def test_what_is_sent_with_any_acks_comes_back(broker: BrokerProcess, topic: str, acks: int | str) -> None:
+def test_records_round_trip_with_every_acks_setting(broker: BrokerProcess, topic: str, acks: int | str) -> None:
     sent = samples(RECORDS)
     offsets = produce(broker.bootstrap, topic, sent, acks=acks, enable_idempotence=False)
     if acks != 0:

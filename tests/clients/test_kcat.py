@@ -39,7 +39,7 @@ def read_back(broker: BrokerProcess, topic: str) -> list[Received]:
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_lines_sent_with_any_codec_come_back(broker: BrokerProcess, topic: str, codec: str) -> None:
+def test_lines_round_trip_with_every_codec(broker: BrokerProcess, topic: str, codec: str) -> None:
     sent = [Sample(b"key-%d" % number, b"value-%d" % number) for number in range(RECORDS)]
     lines = b"".join(b"%b:%b\n" % (record.key, record.value) for record in sent)
     settings = [f"-Xcompression.codec={codec}", "-Xbatch.num.messages=25", "-Xacks=all"]
@@ -48,7 +48,7 @@ def test_lines_sent_with_any_codec_come_back(broker: BrokerProcess, topic: str, 
     check_same(consume(broker.bootstrap, topic, RECORDS), sent)
 
 
-def test_null_values_and_headers_go_through(broker: BrokerProcess, topic: str) -> None:
+def test_null_values_and_headers_round_trip(broker: BrokerProcess, topic: str) -> None:
     kcat(broker, "-P", "-t", topic, "-p", "0", "-K:", "-Z", "-H", "colour=blue", stdin=b"gone:\nhere:now\n")
     headers = (("colour", b"blue"),)
     check_same(consume(broker.bootstrap, topic, 2), [Sample(b"gone", None, headers), Sample(b"here", b"now", headers)])

@@ -1,4 +1,4 @@
-"""Lag as tools work it out, by admin calls: what a group has committed, and where its partitions end."""
+"""Lag as monitoring tools compute it: from the committed offsets and end offsets that admin calls return."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ def end(admin: AdminClient, topic: str) -> int:
 
 
 def lag(admin: AdminClient, group: str, topic: str) -> int:
-    """The commit is read before the end, so that what comes in between makes it larger, never negative."""
+    """Reads the commit before the end offset, so concurrent writes can't make the lag negative."""
     wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])
     committed = admin.list_consumer_group_offsets([wanted])[group].result(TIMEOUT_S).topic_partitions[0].offset
     return end(admin, topic) - max(committed, 0)
 
 
-def test_a_group_that_nobody_is_in_keeps_its_lag(broker: BrokerProcess, admin: AdminClient) -> None:
-    """10 of 100 committed, the consumer closed."""
+def test_an_empty_group_keeps_its_lag(broker: BrokerProcess, admin: AdminClient) -> None:
+    """The consumer commits 10 of 100 records and closes."""
     topic = make_topic(broker)
     fill(broker, topic, RECORDS)
     member = consumer(broker, "left")
@@ -63,7 +63,7 @@ def test_a_group_that_nobody_is_in_keeps_its_lag(broker: BrokerProcess, admin: A
     assert "left" in [group.group_id for group in admin.list_consumer_groups().result(TIMEOUT_S).valid]
 
 
-def test_the_lag_of_a_group_at_work_is_never_negative_and_ends_at_0(broker: BrokerProcess, admin: AdminClient) -> None:
+def test_the_lag_of_an_active_group_is_never_negative_and_ends_at_0(broker: BrokerProcess, admin: AdminClient) -> None:
     """A consumer commits as fast as it reads, while a producer writes."""
     topic = make_topic(broker)
     is_over, is_all_written = threading.Event(), threading.Event()

@@ -1,4 +1,4 @@
-"""Small answers leave at once: no timer of TCP stands between the broker and its client."""
+"""Small responses are sent immediately, without waiting for a TCP timer."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, Fetch
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 REQUESTS = 50
-#: Nagle's algorithm against a delayed acknowledgement costs 40 ms; an answer itself costs well under one.
+#: Nagle's algorithm plus a delayed ACK costs 40 ms. A response itself takes well under 1 ms.
 MAX_MEDIAN_S = 0.02
 
 
@@ -27,7 +27,7 @@ def median_s(client: RawClient, request: object, version: int) -> float:
     return statistics.median(times)
 
 
-def test_a_fetch_answer_of_header_and_file_waits_for_no_timer(broker: BrokerProcess, topic: str) -> None:
+def test_a_fetch_response_is_not_delayed_by_nagles_algorithm(broker: BrokerProcess, topic: str) -> None:
     produce(broker.bootstrap, topic, [Sample(None, b"value")])
     partition = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1000)
     topics = [FetchTopic(topic=topic, partitions=[partition])]

@@ -1,4 +1,4 @@
-"""Clients that leave in any way, at any moment, with anything under way: the broker serves on, and comes to rest."""
+"""Clients disconnect in every way, at any moment, with requests in flight. The broker keeps serving, then idles."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ BATCH_BYTES = 400_000
 AT_ONCE = 8
 #: The longest that a healthy client may wait for its answer, on a machine that does other things too.
 MAX_WAIT_S = 3.0
-#: What a broker may use of a core when all who troubled it are gone.
+#: The share of a core that the broker may use once these clients are gone.
 MAX_IDLE_SHARE = 0.25
 MAX_GROWTH_MB = 150
 
 
 class Leaver(threading.Thread):
-    """Comes, asks for much, and goes: again and again."""
+    """Repeatedly connects, sends expensive requests and disconnects."""
 
     def __init__(self, bootstrap: str, topic_id: bytes, seed: int, times: int) -> None:
         super().__init__(name=f"leaver {seed}")
@@ -59,7 +59,7 @@ class Leaver(threading.Thread):
             client.socket.settimeout(0.2)
             if chance.random() < 0.3:
                 client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            with suppress(OSError):  # the broker may have closed for what it was sent
+            with suppress(OSError):  # the broker may have closed the connection after a bad request
                 for _ in range(chance.choice([1, 1, 2, 5, 20])):
                     self._ask(client)
             if chance.random() < 0.5:
@@ -88,13 +88,13 @@ class Leaver(threading.Thread):
             match self._chance.randrange(4):
                 case 0 | 1:  # a reset
                     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                case 2:  # half closed, and gone for good a moment later
+                case 2:  # a half-close, then a full close
                     connection.shutdown(socket.SHUT_WR)
                     connection.recv(1000)
 
 
 def prepare(broker: BrokerProcess) -> bytes:
-    """Topics to read from and to write to; gives the id of the first."""
+    """Create a topic to read and a topic to write. Return the id of the first."""
     with RawClient(broker.bootstrap) as client:
         small = [CreatableTopicConfig(name="walrus.segment.entries", value="3")]
         wanted = [CreatableTopic(name=name, num_partitions=1, replication_factor=1, configs=small) for name in "tu"]
@@ -137,12 +137,12 @@ def run(broker: BrokerProcess, times: int, seed: int) -> None:
     assert broker.stop() == 0
 
 
-def test_clients_that_leave_at_any_moment_disturb_nobody(start_broker: StartBroker) -> None:
+def test_abrupt_disconnects_do_not_affect_other_clients(start_broker: StartBroker) -> None:
     run(start_broker(), 60, seed=1)
 
 
 @pytest.mark.soak
-def test_very_many_clients_that_leave_disturb_nobody(start_broker: StartBroker) -> None:
+def test_thousands_of_abrupt_disconnects_do_not_affect_other_clients(start_broker: StartBroker) -> None:
     seed = time.time_ns() % 1_000_000
     print(f"seed {seed}")
     run(start_broker(), 2_000, seed)

@@ -1,4 +1,4 @@
-"""Clients from years ago, each in an environment of its own, still produce, consume in groups, and list."""
+"""Old clients, each in its own environment, can still produce, consume in groups, and list groups and topics."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ print(*[name for name, _ in admin.list_consumer_groups()])
 print(*admin.list_topics())
 """
 
-#: The same; its group starts at a committed offset, since librdkafka 1.6 asks for the earliest in version 0 of
-#: ListOffsets, which went with Kafka 4.0. And it tries again to list the groups: that client does it, with any broker,
-#: on connections that it has only begun to open.
+#: The same for librdkafka. Its group starts from a committed offset, because librdkafka 1.6 looks up the earliest
+#: offset with ListOffsets v0, which Kafka 4.0 removed. It also retries listing the groups: with any broker, that client
+#: sends the request on connections that are still opening.
 LIBRDKAFKA = """
 import sys, time
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -102,7 +102,7 @@ def old_environment(folder: Path, python: str, requirement: str) -> str:
         subprocess.run([python, "-m", "venv", "--without-pip", str(folder)], check=True, timeout=INSTALL_TIMEOUT_S)
     interpreter = str(folder / "bin" / "python")
     installer = [sys.executable, "-m", "pip", "--python", interpreter, "install", "--quiet", "--only-binary=:all:"]
-    if python != sys.executable:  # today's pip can't work on an interpreter that old, its own can
+    if python != sys.executable:  # current pip doesn't support such an old interpreter, so use the bundled one
         subprocess.run([interpreter, "-m", "ensurepip"], check=True, capture_output=True, timeout=INSTALL_TIMEOUT_S)
         installer = [interpreter, "-m", "pip", "install", "--quiet", "--only-binary=:all:"]
     done = subprocess.run([*installer, requirement], capture_output=True, timeout=INSTALL_TIMEOUT_S, check=False)
@@ -125,13 +125,13 @@ def check_client(interpreter: str, program: str, broker: BrokerProcess, topic: s
 
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="kafka-python 2.0.2 can't be imported on Python 3.12 and later")
 @pytest.mark.usefixtures("rolls_over")
-def test_kafka_python_of_2020(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
+def test_kafka_python_from_2020(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
     interpreter = old_environment(tmp_path / "venv", sys.executable, "kafka-python==2.0.2")
     check_client(interpreter, KAFKA_PYTHON, broker, topic)
 
 
 @pytest.mark.usefixtures("rolls_over")
-def test_librdkafka_of_2021(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
+def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
     python = working_python("3.8", "3.9", "3.7")
     if python is None:
         pytest.skip("confluent-kafka 1.6 has builds for Python 3.9 and older only, and none is here")

@@ -1,4 +1,4 @@
-"""What a broker says of its disk, and what retention leaves there."""
+"""The disk usage that a broker reports, and how much data retention keeps."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHECK_S = 1.0
 
 
 def fill(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
-    """Produce so many bytes to partition 0, in batches of at most BATCH_BYTES."""
+    """Produce ``size_bytes`` to partition 0, in batches of at most BATCH_BYTES."""
     producer = Producer({"bootstrap.servers": broker.bootstrap, "batch.size": BATCH_BYTES, "linger.ms": 5})
     for _ in range(size_bytes // len(VALUE) + 1):
         producer.produce(topic, VALUE, partition=0)
@@ -27,7 +27,7 @@ def fill(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
 
 
 def on_disk(broker: BrokerProcess, topic: str) -> dict[int, list[int]]:
-    """By partition, the bytes of each of a topic's segments."""
+    """The sizes of a topic's segments, by partition."""
     sizes: dict[int, list[int]] = {}
     for folder in (broker.data / "topics").iterdir():
         if (folder / "topic").exists() and topic in (folder / "topic").read_text():
@@ -37,15 +37,15 @@ def on_disk(broker: BrokerProcess, topic: str) -> dict[int, list[int]]:
 
 
 def size_of(file: Path) -> int:
-    """0 for a file that has gone meanwhile."""
+    """The file's size, or 0 if it was just deleted."""
     try:
         return file.stat().st_size
     except FileNotFoundError:
         return 0
 
 
-def test_the_sizes_of_partitions_are_those_of_their_files(broker: BrokerProcess) -> None:
-    """Within one batch of the truth, and the disk's own size and room beside them."""
+def test_reported_partition_sizes_match_the_files(broker: BrokerProcess) -> None:
+    """They are accurate to one batch. The disk's total and free space are reported too."""
     topic = make_topic(broker, partitions=2)
     fill(broker, topic, 3 * MIB)
     admin = KafkaAdminClient(bootstrap_servers=broker.bootstrap)
@@ -71,7 +71,7 @@ def test_the_sizes_of_partitions_are_those_of_their_files(broker: BrokerProcess)
 def test_retention_by_size_works_with_segments_of_any_size(
     start_broker: StartBroker, segment_bytes: str | None
 ) -> None:
-    """Kafka keeps all until a segment, 1 GB by default, is full."""
+    """Kafka keeps everything until a segment, 1 GB by default, is full."""
     broker = start_broker({"log.retention.check.interval.ms": int(CHECK_S * 1000)})
     configs = {"retention_bytes": str(MIB), "walrus_segment_entries": "1000000"}
     topic = make_topic(broker, **configs, **({"segment_bytes": segment_bytes} if segment_bytes else {}))

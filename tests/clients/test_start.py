@@ -1,7 +1,7 @@
-"""How long a start takes until a client has its first answer, and what an idle broker holds in memory.
+"""The time from startup to the first response, and the memory of an idle broker.
 
-The aims are those of one machine with a core to itself. A machine that runs other things beside the tests is given
-``LENIENCE`` times as long; what was measured is printed (``pytest -s``), and ``benchmarks`` measures it properly.
+The targets assume a dedicated core, so the tests allow ``LENIENCE`` times as long. ``pytest -s`` prints the
+measurements, and ``benchmarks`` measures them properly.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reas
 
 
 def first_answer_s(broker: BrokerProcess, address: str) -> float:
-    """Seconds of CPU from the spawn to the first Metadata answer with a broker in it: a start waits for little else."""
+    """CPU seconds from spawn to the first Metadata response that lists a broker. Startup is mostly CPU-bound."""
     began = time.monotonic()
     broker.launch()
     while True:
@@ -45,13 +45,13 @@ def first_answer_s(broker: BrokerProcess, address: str) -> float:
 
 
 def cpu_s(pid: int) -> float:
-    """What a process has used of all processors, from /proc."""
+    """The total CPU time of a process, from /proc."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def measure(broker: BrokerProcess, address: str) -> tuple[float, float]:
-    """The best first answer of some starts, and the memory after the last."""
+    """The best time to first response over several starts, and the memory use after the last."""
     times = []
     for _ in range(STARTS):
         times.append(first_answer_s(broker, address))
@@ -62,7 +62,7 @@ def measure(broker: BrokerProcess, address: str) -> tuple[float, float]:
     return min(times), memory_mb
 
 
-def test_an_empty_broker_answers_at_once_and_is_small(tmp_path: Path) -> None:
+def test_an_empty_broker_starts_fast_and_uses_little_memory(tmp_path: Path) -> None:
     address = free_address()
     answer_s, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}), address)
     assert answer_s <= LENIENCE * FIRST_ANSWER_S

@@ -1,4 +1,4 @@
-"""Synced requests are really synced, as the kernel sees it: one sync for what has gathered, never fewer than needed."""
+"""The broker really syncs, as seen by the kernel. Concurrent requests may share a sync, but none is skipped."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_the_kernel_sees_at_least_one_sync_per_round_of_requests(
     assert broker.metric("walrus_fsyncs_total") >= requests / CONNECTIONS
 
 
-def test_without_syncs_none_is_made_for_appends(start_broker: StartBroker) -> None:
+def test_appends_are_not_synced_with_fsync_never(start_broker: StartBroker) -> None:
     broker = start_broker({"fsync": "never"})
     topic = make_topic(broker, walrus_segment_entries="1000000")
     before = broker.metric("walrus_fsyncs_total")
@@ -100,7 +100,7 @@ def test_without_syncs_none_is_made_for_appends(start_broker: StartBroker) -> No
 def test_a_topics_flush_settings_decide_when_it_is_synced(
     start_broker: StartBroker, configs: dict[str, str], least: int, most: int
 ) -> None:
-    """They take the place of the node's `fsync`, which is batch."""
+    """They override the node's `fsync`, which is batch."""
     broker = start_broker()
     topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
     before = broker.metric("walrus_fsyncs_total")

@@ -1,4 +1,4 @@
-"""A topic that is deleted and made again under its name, over kills: nobody ever sees what the one before held."""
+"""A topic is repeatedly deleted and recreated, with kills in between. Its old records must never reappear."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def delete(admin: AdminClient) -> None:
 
 
 def read(bootstrap: str) -> list[bytes | None]:
-    """All values by a new consumer, which knows nothing of earlier topics."""
+    """Read all values with a new consumer, which knows nothing about earlier topics."""
     consumer = Consumer(
         {"bootstrap.servers": bootstrap, "group.id": "none", "enable.partition.eof": True, "fetch.wait.max.ms": 10}
     )
@@ -49,7 +49,7 @@ def read(bootstrap: str) -> list[bytes | None]:
 
 
 class Lasting:
-    """A consumer that goes on through all lives of the topic."""
+    """A consumer that keeps running while the topic is deleted and recreated."""
 
     def __init__(self, broker: BrokerProcess) -> None:
         self._consumer = Consumer(
@@ -64,7 +64,7 @@ class Lasting:
         self._consumer.assign([TopicPartition(TOPIC, 0, 0)])
 
     def sees_nothing_older_than(self, life: int) -> None:
-        """Hold what comes in a short while to being of this life: the topics before are gone for certain."""
+        """Poll briefly, and check that every record belongs to the current incarnation of the topic."""
         for message in self._consumer.consume(50, 0.5):
             if message.error() is None:
                 assert message.value() == b"life %d" % life
@@ -75,7 +75,7 @@ class Lasting:
         self._consumer.close()
 
 
-def test_no_life_of_a_topic_shows_what_the_one_before_held(start_broker: StartBroker) -> None:
+def test_a_recreated_topic_never_shows_old_records(start_broker: StartBroker) -> None:
     seed = time.time_ns()
     print(f"seed {seed}")
     chance = random.Random(seed)

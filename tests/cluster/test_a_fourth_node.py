@@ -1,4 +1,4 @@
-"""A node that joins leads its part of the segments from then on, and every client reads all through any node."""
+"""A new node leads its share of new segments, and every client can read the whole topic through any node."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def state(nodes: ClusterOfProcesses) -> dict[str, Any]:
 
 
 def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
-    """Send numbers from ``start`` on until so many more segments are sealed; gives the next number."""
+    """Send numbers from ``start`` until ``segments`` more segments are sealed. Return the next number."""
     before, number = state(nodes)["current_segment"], start
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "linger.ms": 5})
 
@@ -53,7 +53,7 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
     tmp_path: Path, workshop: Workshop
 ) -> None:
     with cluster(tmp_path, 3) as nodes:
-        admin = nodes.admin(1)  # it must outlive its answer
+        admin = nodes.admin(1)  # the client must outlive the request
         topic = NewTopic("logs", 1, 1, config={"walrus.segment.entries": str(ENTRIES)})
         admin.create_topics([topic])["logs"].result(PATIENCE_S)
         count = fill(nodes, 0, 4)
@@ -71,7 +71,7 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
             try:
                 command = workshop.command(client)
             except NotHere:
-                continue  # the table of clients says which these are
+                continue  # the compatibility table reports missing clients
             for node in nodes.nodes.values():
                 outcome = measured(command, node.bootstrap, "read", "logs", str(count))
                 assert outcome.verdict is Verdict.PASS, f"{name} through {node.bootstrap}: {outcome.remark}"

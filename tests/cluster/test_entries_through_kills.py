@@ -1,4 +1,4 @@
-"""Nodes are killed under producers and a group: each acknowledged entry is there once, in order, at its offset."""
+"""Nodes are killed while clients run. Each acknowledged entry must be stored once, in order, at its offset."""
 
 from __future__ import annotations
 
@@ -160,10 +160,10 @@ def run(tmp_path: Path, rounds: int, seed: int) -> None:
         print(f"{rounds} rounds, {writer.sent} entries, {sum(map(len, reader.seen.values())) - writer.sent} read again")
 
 
-def test_some_kills_lose_and_double_no_entry(tmp_path: Path) -> None:
+def test_a_few_kills_neither_lose_nor_duplicate_entries(tmp_path: Path) -> None:
     run(tmp_path, 3, seed=1)
 
 
 @pytest.mark.soak
-def test_thirty_rounds_of_kills_lose_and_double_no_entry(tmp_path: Path) -> None:
+def test_thirty_rounds_of_kills_neither_lose_nor_duplicate_entries(tmp_path: Path) -> None:
     run(tmp_path, 30, seed=2)

@@ -1,8 +1,8 @@
-"""The folder of a node that knew of no others: it is started anew, two join, and everything is there through any.
+"""A node starts on a single-node data folder and two more join. All data must be available through every node.
 
-``tests/data/folders_of_one_node/used`` was left by a kill of the last version without clusters, after topics had been
-produced to in several codecs and segments, compacted, cut at their beginning, deleted and configured, and read by a
-group; ``used.json`` is what clients had found in it.
+``tests/data/folders_of_one_node/used`` comes from killing the last version that had no clusters. Its topics had been
+written with several codecs and segments, compacted, trimmed, deleted, configured, and read by a group. ``used.json`` is
+what clients read from it.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def nodes(tmp_path: Path) -> Iterator[ClusterOfProcesses]:
 
 
 def contents(nodes: ClusterOfProcesses, through: int) -> Contents:
-    """By topic and partition, where it begins and ends, and all records in between."""
+    """The start offset, end offset and records of each partition."""
     known = nodes.metadata(through).topics
     return {
         f"{name}/{partition}": content(nodes.nodes[through].bootstrap, name, partition)
@@ -89,7 +89,7 @@ def holds_all(nodes: ClusterOfProcesses, expected: Contents) -> None:
             assert config(nodes, through, resource_type, name, key) == value
 
 
-def test_a_killed_nodes_folder_grows_to_three_nodes_and_keeps_all(nodes: ClusterOfProcesses) -> None:
+def test_a_killed_single_node_grows_to_three_nodes_and_keeps_its_data(nodes: ClusterOfProcesses) -> None:
     expected: Contents = EXPECTED["partitions"]
     holds_all(nodes, expected)
     producer = Producer({"bootstrap.servers": nodes.nodes[3].bootstrap})

@@ -1,4 +1,4 @@
-"""Stock clients that reach nothing but one gateway, while the nodes behind it rotate, die and freeze."""
+"""Stock clients that can only reach one gateway, while the nodes behind it rotate, die and freeze."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 PATIENCE_S = 60.0
 MAX_UNREAD = 200
-#: The node of each topic's partition at first. Only the first topic rotates.
+#: The initial leader of each topic's partition. Only the first topic rotates.
 TOPICS = {"rotating": 1, "on-2": 2, "on-3": 3}
 
 
@@ -73,7 +73,9 @@ class Traffic:
         self._consumer.close()
 
 
-def test_nothing_is_lost_or_doubled_and_other_partitions_go_on_while_a_node_fails(nodes: ClusterOfProcesses) -> None:
+def test_nothing_is_lost_or_duplicated_and_other_partitions_keep_working_while_a_node_fails(
+    nodes: ClusterOfProcesses,
+) -> None:
     first, _, third = nodes.nodes.values()
     admin = AdminClient({"bootstrap.servers": first.gateway})
     for name, node_id in TOPICS.items():
@@ -97,7 +99,9 @@ def test_nothing_is_lost_or_doubled_and_other_partitions_go_on_while_a_node_fail
 
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
-def test_every_client_can_do_what_it_can_do_directly(nodes: ClusterOfProcesses, workshop: Workshop) -> None:
+def test_every_client_works_as_well_through_the_gateway_as_directly(
+    nodes: ClusterOfProcesses, workshop: Workshop
+) -> None:
     table, _ = measure_all([node.gateway for node in nodes.nodes.values()], workshop)
     assert worse(documented(PAGE.read_text()), table) == []
 

@@ -1,4 +1,4 @@
-"""A cluster grows and shrinks under load: nobody who makes topics or produces waits for longer than an election."""
+"""A cluster grows and shrinks under load. No record is lost, and no metadata command waits longer than an election."""
 
 from __future__ import annotations
 
@@ -19,16 +19,15 @@ from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment,
 pytestmark = pytest.mark.slow
 
 ELECTION_S = 1.2
-"""The longest election time."""
+"""The maximum election timeout."""
 MARGIN_S = 0.8
-"""An answer waits up to 0.5 s for a node that hasn't applied the command yet, as one that starts or stops may not have;
-the rest is for a machine that has more to do than to run this test."""
+"""A response waits up to 0.5 s for a starting or stopping node to apply the command. The rest is for busy machines."""
 TOPIC = "steady"
 PRODUCE_EVERY_S = 0.005
 
 
 class Load:
-    """Produces to both partitions of a topic while it is entered, and notes what was acknowledged."""
+    """A context manager that produces to both partitions of a topic and records the acknowledgements."""
 
     def __init__(self, bootstrap: str) -> None:
         self.acknowledged: dict[int, list[bytes]] = {0: [], 1: []}
@@ -90,7 +89,7 @@ def consumed(bootstrap: str, partition: int, count: int) -> list[bytes]:
 
 
 def add_through(nodes: ClusterOfProcesses, member: int) -> int:
-    """Start one more node, which knows this member alone."""
+    """Start another node that joins through this member."""
     node_id = max(nodes.nodes) + 1
     joining = BrokerProcess(nodes.folder / f"node{node_id}", {"join": nodes.nodes[member].internal}, COMMAND)
     nodes.nodes[node_id] = joining
@@ -99,7 +98,7 @@ def add_through(nodes: ClusterOfProcesses, member: int) -> int:
 
 
 def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
-    """Have a live node leave for good: it stops by itself."""
+    """Remove a live node and wait for it to exit."""
     command = ["node", "remove", str(node_id), "--bootstrap", nodes.nodes[through].bootstrap]
     done = subprocess.run([*installed_command(), *command], capture_output=True, text=True, timeout=PATIENCE_S)
     assert done.returncode == 0, done.stderr
@@ -107,7 +106,7 @@ def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
 
 
 def grow_and_shrink(nodes: ClusterOfProcesses) -> None:
-    """A fourth node joins through a follower; then the controller is removed, and it votes instead; then it leaves."""
+    """Add a fourth node through a follower, remove the controller so that the new node votes, then remove it too."""
     controller = nodes.controller(1)
     stay = sorted(set(nodes.nodes) - {controller})
     make_steady_topic(nodes, stay)
@@ -143,10 +142,10 @@ def grow_and_shrink(nodes: ClusterOfProcesses) -> None:
         assert consumed(addresses[0], partition, len(acknowledged)) == acknowledged
 
 
-def test_nodes_join_and_leave_under_load_and_nobody_waits_for_longer_than_an_election(tmp_path: Path) -> None:
+def test_nodes_join_and_leave_under_load_and_no_command_waits_longer_than_an_election(tmp_path: Path) -> None:
     with cluster(tmp_path, 3, COMMAND) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
-        # so that the fourth begins by a snapshot
+        # so that the fourth node starts from a snapshot
         with Callers([nodes.nodes[2].bootstrap], prefix="before", on=[2, 3]) as callers:
             eventually(lambda: any((nodes.nodes[1].data / "metadata").glob("*.snapshot")))
         assert not callers.failures

@@ -1,4 +1,4 @@
-"""Kafka's own command line tools manage a cluster, whichever of its nodes they are told of."""
+"""Kafka's own command line tools can manage a cluster through any of its nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from clients.compat.programs import Client, NotHere, Workshop
 from support.clusters import ClusterOfProcesses, cluster, eventually
 from support.kafka_tools import Done, KafkaTools, kafka_tools
 
-#: The first run fetches the tools; what they ask is asked by other clients in every run of the tests.
+#: The first run downloads the tools. Other clients cover the same requests in every test run.
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(400)]
 
 TOOLS = Client("Kafka's tools", lambda: "4.4.0", "kafka-tools", "tools")
@@ -31,7 +31,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcess
 
 
 class Admin:
-    """The tools, each run told of the next node."""
+    """Runs the tools, bootstrapping from the next node each time."""
 
     def __init__(self, tools: KafkaTools, nodes: ClusterOfProcesses) -> None:
         self._tools = tools
@@ -62,7 +62,7 @@ def admin(nodes: ClusterOfProcesses, workshop: Workshop) -> Iterator[Admin]:
 
 
 def table(text: str) -> list[dict[str, str]]:
-    """The rows under the line that begins with GROUP or NodeId, by its words."""
+    """Parse the table whose header begins with GROUP or NodeId into one dict per row."""
     lines = [line.split() for line in text.splitlines() if line.strip()]
     start = next(at for at, words in enumerate(lines) if words[0] in ("GROUP", "NodeId"))
     return [dict(zip(lines[start], words, strict=False)) for words in lines[start + 1 :]]
@@ -104,7 +104,7 @@ def test_settings_of_topics_and_brokers_are_shown_and_altered(admin: Admin) -> N
     assert "InvalidRequestException" in admin.refused(CONFIGS, "--alter", *broker, "--add-config", "num.partitions=5")
 
 
-def test_the_console_reads_what_the_console_has_sent(admin: Admin) -> None:
+def test_the_console_consumer_reads_what_the_console_producer_sent(admin: Admin) -> None:
     keyed = ("--reader-property", "parse.key=true", "--reader-property", "key.separator=:")
     admin(PRODUCER, "--topic", "talk", *keyed, "--compression-codec", "zstd", reads="a:one\nb:two\nc:three\n")
     read = admin(
@@ -120,7 +120,7 @@ def test_the_console_reads_what_the_console_has_sent(admin: Admin) -> None:
     assert "three" in admin(CONSUMER, *at_two).splitlines()
 
 
-def test_a_groups_lag_is_told_its_offsets_are_reset_and_it_is_deleted(admin: Admin) -> None:
+def test_a_group_is_described_reset_and_deleted(admin: Admin) -> None:
     admin(PRODUCER, "--topic", "queue", reads="one\ntwo\nthree\nfour\n")
     admin(CONSUMER, "--topic", "queue", "--group", "workers", "--from-beginning", "--max-messages", "3")
     assert "workers" in admin(GROUPS, "--list").split()
@@ -168,7 +168,7 @@ def test_offsets_sizes_and_deleted_records(admin: Admin, tmp_path: Path) -> None
     assert told["cut-1"] > ends[1] * 50
 
 
-def test_the_cluster_and_its_quorum_are_told_through_every_node(admin: Admin, nodes: ClusterOfProcesses) -> None:
+def test_the_cluster_and_its_quorum_are_described_through_every_node(admin: Admin, nodes: ClusterOfProcesses) -> None:
     for _ in nodes.nodes:
         assert re.search(r"LeaderId:\s+1\n", admin("MetadataQuorumCommand", "describe", "--status"))
         rows = table(admin("MetadataQuorumCommand", "describe", "--replication"))
@@ -187,7 +187,7 @@ def test_the_cluster_and_its_quorum_are_told_through_every_node(admin: Admin, no
             )
 
 
-def test_what_a_console_asks_for_and_is_not_there_is_told_as_kafka_tells_it(admin: Admin) -> None:
+def test_unsupported_features_are_reported_as_kafka_reports_them(admin: Admin) -> None:
     assert "No Authorizer is configured" in admin.refused("AclCommand", "--list")
     for entity in ("users", "clients", "ips", "client-metrics"):
         assert "--describe" not in admin(CONFIGS, "--describe", "--entity-type", entity)

@@ -1,4 +1,4 @@
-"""Kafka's own command line tools have nodes leave a cluster."""
+"""Kafka's own command line tools remove nodes from a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes are killed while topics are made and changed: what was acknowledged is there, the same on every node."""
+"""Nodes are killed while topics are created and altered. Every node must end up with all acknowledged changes."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ CALL_TIMEOUT_S = 6.0
 
 
 class Changes(threading.Thread):
-    """Makes topics and changes them, through whichever node answers, and remembers what was acknowledged."""
+    """Creates and alters topics through any available node, and records what was acknowledged."""
 
     def __init__(self, nodes: ClusterOfProcesses, seed: int) -> None:
         super().__init__(name="changes")
         self.made: set[str] = set()
         self.set: dict[str, set[str]] = {}
-        """By topic, the values that it may have: the last acknowledged one, and those of unknown outcome since."""
+        """The allowed values for each topic: the last acknowledged one, and later ones with an unknown outcome."""
         self.refused = 0
         self.is_over = threading.Event()
         self._admin = AdminClient({"bootstrap.servers": nodes.bootstrap, "socket.timeout.ms": 3_000, "log_level": 0})
@@ -61,7 +61,7 @@ class Changes(threading.Thread):
 
 
 def configs(nodes: ClusterOfProcesses, through: int, names: list[str]) -> dict[str, str]:
-    """The setting of each topic, as one node tells it."""
+    """The setting of each topic, according to one node."""
     resources = [ConfigResource(ResourceType.TOPIC, name) for name in names]
     admin = nodes.admin(through)
     described = admin.describe_configs(resources, request_timeout=20)
@@ -101,7 +101,7 @@ def run(tmp_path: Path, rounds: int, seed: int) -> None:
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
 
-def test_some_kills_lose_nothing(tmp_path: Path) -> None:
+def test_a_few_kills_lose_nothing(tmp_path: Path) -> None:
     run(tmp_path, 3, seed=1)
 
 

@@ -1,4 +1,4 @@
-"""A node leaves for good: the others get what it holds first, and clients read on as if nothing had happened."""
+"""A node hands over its data before it leaves the cluster, and clients can still read everything."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 
 def command(nodes: ClusterOfProcesses, *words: str) -> str:
-    """What a command prints that asks node 1."""
+    """Run a command against node 1 and return its output."""
     words = (sys.executable, "-m", "walrusmq", *words, "--bootstrap", nodes.nodes[1].bootstrap)
     done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
@@ -60,7 +60,7 @@ def committed(nodes: ClusterOfProcesses, group_id: str) -> int:
     return offset
 
 
-def test_a_node_leaves_with_its_data(tmp_path: Path) -> None:
+def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         config = {"walrus.segment.entries": str(ENTRIES)}
         admin = nodes.admin(1)
@@ -84,7 +84,7 @@ def test_a_node_leaves_with_its_data(tmp_path: Path) -> None:
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
 
-def test_a_node_that_leads_partitions_without_records_leaves_too(tmp_path: Path) -> None:
+def test_a_node_that_leads_only_empty_partitions_can_leave(tmp_path: Path) -> None:
     with cluster(tmp_path, 2) as nodes:
         admin = nodes.admin(1)
         admin.create_topics([NewTopic("empty", 4, 1)])["empty"].result(PATIENCE_S)

@@ -1,4 +1,4 @@
-"""Thousands of metadata commands from many callers, then restart upon restart: all there, the same on all nodes."""
+"""Thousands of metadata commands from many callers survive repeated restarts, and all nodes agree on the result."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ pytestmark = pytest.mark.slow
 CALLERS = 12
 TIMEOUT_MS = 30_000
 TOPIC = 2
-"""The resource type of DescribeConfigs and its kin."""
+"""The resource type of DescribeConfigs and related requests."""
 SET = 0
 SETTING = "retention.ms"
 DEFAULT = "604800000"
 MOST_AT_ONCE = 8
 """Topics in one request."""
 TOPICS_PER_CALLER = 40
-"""About so many are kept: more are deleted than created from there on."""
+"""Above this number, a caller deletes more topics than it creates."""
 
 State = dict[str, str]
 """The setting of each topic."""
 
 
 class Caller:
-    """Creates, alters and deletes topics of its own through one node, and knows what must come of it."""
+    """Creates, alters and deletes its own topics through one node, and tracks the expected state."""
 
     def __init__(self, bootstrap: str, number: int, commands: int) -> None:
         self.topics: State = {}
@@ -56,7 +56,7 @@ class Caller:
         self._client: RawClient
 
     def run(self) -> None:
-        """In a thread: call until enough is done, or something fails."""
+        """Send commands until enough have succeeded or one fails. Runs in a thread."""
         try:
             with RawClient(self._address) as self._client:
                 while self.done < self._wanted and not self.failures:
@@ -109,7 +109,7 @@ class Caller:
 
 
 def run_commands(nodes: ClusterOfProcesses, commands: int) -> State:
-    """Have all callers make so many commands in all; gives what there must be now."""
+    """Split ``commands`` commands among the callers, run them, and return the expected state."""
     addresses = [node.bootstrap for node in nodes.nodes.values()]
     callers = [Caller(addresses[number % len(addresses)], number, commands // CALLERS) for number in range(CALLERS)]
     threads = [threading.Thread(target=caller.run) for caller in callers]
@@ -124,7 +124,7 @@ def run_commands(nodes: ClusterOfProcesses, commands: int) -> State:
 
 
 def told(nodes: ClusterOfProcesses, node_id: int) -> tuple[State, object]:
-    """The setting of each topic, and all that Metadata tells of topics, as one node has it."""
+    """The setting and the metadata of each topic, according to one node."""
     with RawClient(nodes.nodes[node_id].bootstrap) as client:
         topics = client.ask(MetadataRequest(topics=None), 12).topics
         resources = [
@@ -136,12 +136,12 @@ def told(nodes: ClusterOfProcesses, node_id: int) -> tuple[State, object]:
 
 
 def is_whole(nodes: ClusterOfProcesses) -> bool:
-    """Whether all nodes take all nodes for live: then Metadata names a leader for each partition."""
+    """Whether every node sees all nodes as live, so that Metadata names a leader for each partition."""
     return all(sorted(nodes.metadata(node_id).brokers) == sorted(nodes.nodes) for node_id in nodes.nodes)
 
 
 def must_have(nodes: ClusterOfProcesses, expected: State) -> None:
-    """Hold every node to it."""
+    """Check that every node has the expected state."""
     eventually(lambda: is_whole(nodes))
     states = {node_id: told(nodes, node_id) for node_id in nodes.nodes}
     for node_id, (state, _) in states.items():
@@ -150,7 +150,7 @@ def must_have(nodes: ClusterOfProcesses, expected: State) -> None:
 
 
 def restarts(nodes: ClusterOfProcesses) -> Iterator[str]:
-    """Each way in which nodes may be restarted."""
+    """Restart the nodes in each possible way, and yield after each."""
     for node in nodes.nodes.values():
         node.kill()
         node.start()
@@ -198,11 +198,11 @@ def run(folder: Path, commands: int) -> None:
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
 
-def test_a_thousand_commands_outlast_every_restart(tmp_path: Path) -> None:
+def test_a_thousand_commands_survive_every_restart(tmp_path: Path) -> None:
     run(tmp_path, 1_008)
 
 
 @pytest.mark.soak
 @pytest.mark.timeout(480)
-def test_twenty_thousand_commands_outlast_every_restart(tmp_path: Path) -> None:
+def test_twenty_thousand_commands_survive_every_restart(tmp_path: Path) -> None:
     run(tmp_path, 20_004)

@@ -1,4 +1,4 @@
-"""Real nodes become a cluster, lose their controller, come back: whichever one is asked, it is the same cluster."""
+"""Real nodes form a cluster, lose their controller and restart. Every node must report the same cluster."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def create(nodes: ClusterOfProcesses, through: int, name: str, partitions: int =
 
 
 def topics(nodes: ClusterOfProcesses, through: int) -> dict[str, list[int]]:
-    """The leader of each partition, by topic, as a node tells it."""
+    """The leader of each partition, by topic, according to one node."""
     known = nodes.metadata(through).topics.values()
     return {
         topic.topic: [topic.partitions[index].leader for index in sorted(topic.partitions)]
@@ -64,7 +64,7 @@ def consume(nodes: ClusterOfProcesses, through: int, topic: str, partition: int,
     return values
 
 
-def test_three_nodes_are_one_cluster_whichever_is_asked(tmp_path: Path) -> None:
+def test_all_three_nodes_report_the_same_cluster(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         addresses = {node_id: node.bootstrap for node_id, node in nodes.nodes.items()}
         for asked in nodes.nodes:
@@ -103,7 +103,7 @@ def test_another_controller_takes_over_and_the_old_one_catches_up(tmp_path: Path
         assert set(topics(nodes, 1)) == {"before", "after-0", "after-1", "after-2"}
 
 
-def test_without_a_majority_the_outcome_is_unknown_and_later_the_same_everywhere(tmp_path: Path) -> None:
+def test_without_a_majority_the_outcome_is_unknown_but_all_nodes_agree_later(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         create(nodes, 1, "known")
@@ -121,7 +121,7 @@ def test_without_a_majority_the_outcome_is_unknown_and_later_the_same_everywhere
         assert len({str(topics(nodes, node_id)) for node_id in nodes.nodes}) == 1
 
 
-def test_a_cluster_that_was_stopped_as_a_whole_goes_on(tmp_path: Path) -> None:
+def test_a_cluster_keeps_its_records_when_all_nodes_are_killed(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         create(nodes, 1, "t", partitions=3)
         for partition in range(3):
@@ -131,7 +131,7 @@ def test_a_cluster_that_was_stopped_as_a_whole_goes_on(tmp_path: Path) -> None:
             assert consume(nodes, 1 + partition, "t", partition, 1) == [b"kept"]
 
 
-def test_a_node_that_was_alone_grows_and_keeps_all(tmp_path: Path) -> None:
+def test_a_single_node_grows_into_a_cluster_and_keeps_its_data(tmp_path: Path) -> None:
     with cluster(tmp_path, 1) as nodes:
         create(nodes, 1, "old")
         produce(nodes, 1, "old", 0, [b"old"] * 50)
@@ -144,7 +144,7 @@ def test_a_node_that_was_alone_grows_and_keeps_all(tmp_path: Path) -> None:
         assert sorted(topics(nodes, 2)["new"]) == [1, 2, 3]
 
 
-def test_a_silent_node_is_taken_for_dead_and_lives_again_when_it_is_back(tmp_path: Path) -> None:
+def test_a_silent_node_is_declared_dead_and_is_live_again_after_a_restart(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         nodes.nodes[3].kill()
         eventually(lambda: sorted(nodes.metadata(1).brokers) == [1, 2])
@@ -154,7 +154,7 @@ def test_a_silent_node_is_taken_for_dead_and_lives_again_when_it_is_back(tmp_pat
         eventually(lambda: sorted(nodes.metadata(2).brokers) == [1, 2, 3])
 
 
-def test_who_cannot_join_is_told_why(tmp_path: Path) -> None:
+def test_a_node_that_cannot_join_logs_why(tmp_path: Path) -> None:
     with cluster(tmp_path, 1) as nodes:
         taken = BrokerProcess(tmp_path / "taken", {"join": nodes.nodes[1].internal, "node.id": 1})
         taken.launch()
@@ -177,15 +177,15 @@ def test_who_cannot_join_is_told_why(tmp_path: Path) -> None:
 
 
 def own_address() -> str | None:
-    """This machine's address towards others; None where it has no network."""
+    """This machine's outward-facing address, or None if it has no network."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.connect(("192.0.2.1", 1))  # of a datagram socket: nothing is sent
+        probe.connect(("192.0.2.1", 1))  # connecting a datagram socket sends nothing
         address: str = probe.getsockname()[0]
         return None if address.startswith("127.") else address
     return None
 
 
-def test_nodes_that_listen_at_all_addresses_are_known_by_one_that_others_reach(tmp_path: Path) -> None:
+def test_nodes_that_listen_on_all_interfaces_advertise_a_reachable_address(tmp_path: Path) -> None:
     host = own_address()
     if host is None:
         pytest.skip("this machine has no network")
@@ -211,7 +211,7 @@ def test_nodes_that_listen_at_all_addresses_are_known_by_one_that_others_reach(t
                 each.kill()
 
 
-def test_any_node_tells_how_far_each_voter_is(tmp_path: Path) -> None:
+def test_any_node_reports_the_progress_of_each_voter(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         for asked in nodes.nodes:

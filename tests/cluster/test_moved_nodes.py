@@ -1,4 +1,4 @@
-"""Nodes that come back at other addresses: containers and laptops do, and nobody tells the others beforehand."""
+"""Nodes restart at new addresses without warning, as containers and laptops do."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def produce(nodes: ClusterOfProcesses, text: str) -> None:
 
 
 def read(nodes: ClusterOfProcesses, count: int) -> dict[int, list[str]]:
-    """All values by their partitions."""
+    """All values, by partition."""
     consumer = Consumer({"bootstrap.servers": nodes.bootstrap, "group.id": "none", "enable.auto.commit": False})
     partitions = range(len(nodes.nodes))
     consumer.assign([TopicPartition(TOPIC, partition, 0) for partition in partitions])
@@ -48,7 +48,7 @@ def read(nodes: ClusterOfProcesses, count: int) -> dict[int, list[str]]:
 
 
 def restart_elsewhere(nodes: ClusterOfProcesses, moved: Sequence[int], joins: int | None = None) -> None:
-    """Kill nodes, and start them with other addresses for nodes; ``joins``: which one they are told of."""
+    """Kill nodes and restart them at new internal addresses. ``joins`` is the node that their ``join`` points to."""
     for node_id in moved:
         nodes.nodes[node_id].kill()
         nodes.nodes[node_id].move()
@@ -63,7 +63,7 @@ def restart_elsewhere(nodes: ClusterOfProcesses, moved: Sequence[int], joins: in
 
 
 def serve_on(nodes: ClusterOfProcesses) -> None:
-    """What was acknowledged before is there, more is taken, and the log says where the nodes are."""
+    """Check that old records survived, new ones are accepted, and the metadata log has the new addresses."""
     produce(nodes, "after")
     partitions = range(len(nodes.nodes))
     assert read(nodes, 2 * len(partitions)) == {n: [f"before {n}", f"after {n}"] for n in partitions}
@@ -77,7 +77,7 @@ def serve_on(nodes: ClusterOfProcesses) -> None:
     [(2, [2]), (3, [1, 2])],
     ids=["one of two", "the founder and another of three"],
 )
-def test_those_that_moved_say_where_they_are(tmp_path: Path, size: int, moved: list[int]) -> None:
+def test_moved_nodes_announce_their_new_addresses(tmp_path: Path, size: int, moved: list[int]) -> None:
     with cluster(tmp_path, size) as nodes:
         create(nodes, 1)
         produce(nodes, "before")
@@ -86,7 +86,7 @@ def test_those_that_moved_say_where_they_are(tmp_path: Path, size: int, moved: l
         nodes.restart_killed()
 
 
-def test_when_all_have_moved_one_that_the_others_are_told_of_brings_them_together(tmp_path: Path) -> None:
+def test_one_join_address_reunites_a_cluster_whose_nodes_have_all_moved(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         create(nodes, 1)
         produce(nodes, "before")

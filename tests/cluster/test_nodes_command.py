@@ -1,4 +1,4 @@
-"""``walrusmq nodes`` and ``walrusmq node remove`` against real nodes: what they show, and who may leave how."""
+"""``walrusmq nodes`` and ``walrusmq node remove`` against real nodes: what they show, and when a node may leave."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def ask(nodes: ClusterOfProcesses, through: int, request: Any, version: int) -> 
 
 
 def members(nodes: ClusterOfProcesses, through: int) -> list[set[int]]:
-    """The nodes by Metadata, by DescribeCluster with the dead ones, and by DescribeQuorum."""
+    """The node ids according to Metadata, DescribeCluster (including dead nodes) and DescribeQuorum."""
     (log,) = ask(nodes, through, METADATA, 2).topics[0].partitions
     described = ask(nodes, through, DescribeClusterRequest(include_fenced_brokers=True), 2)
     return [
@@ -83,7 +83,7 @@ def is_dead(nodes: ClusterOfProcesses, node_id: int, through: int) -> bool:
     return any(broker.broker_id == node_id and broker.is_fenced for broker in described.brokers)
 
 
-def test_each_node_is_shown_with_what_it_is_and_holds_whichever_is_asked(tmp_path: Path) -> None:
+def test_any_node_shows_the_role_and_data_of_every_node(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         create(nodes, "t", 3)
@@ -109,7 +109,7 @@ def test_each_node_is_shown_with_what_it_is_and_holds_whichever_is_asked(tmp_pat
         ]
 
 
-def test_a_node_that_died_is_shown_removed_and_told_so_and_another_joins(tmp_path: Path) -> None:
+def test_a_dead_node_is_removed_cannot_rejoin_and_is_replaced(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         nodes.nodes[3].kill()
@@ -148,7 +148,7 @@ def test_a_live_node_leaves_and_stops_by_itself(tmp_path: Path) -> None:
         assert members(nodes, 3) == [{1, 3}] * 3
 
 
-def test_the_controller_hands_over_and_leaves_down_to_the_last_node(tmp_path: Path) -> None:
+def test_controllers_hand_over_and_leave_until_one_node_remains(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         assert nodes.controller(2) == 1
@@ -169,7 +169,7 @@ def test_the_controller_hands_over_and_leaves_down_to_the_last_node(tmp_path: Pa
         assert "declaring node" not in nodes.nodes[last].log_text()
 
 
-def test_what_only_that_node_holds_keeps_it_while_it_is_dead(tmp_path: Path) -> None:
+def test_a_dead_node_cannot_be_removed_while_it_holds_the_only_copy_of_a_partition(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         create(nodes, "orders", 3)
@@ -185,7 +185,7 @@ def test_what_only_that_node_holds_keeps_it_while_it_is_dead(tmp_path: Path) -> 
         assert members(nodes, 1) == [{1, 2}] * 3
 
 
-def test_a_node_stays_where_the_others_would_have_no_majority(tmp_path: Path) -> None:
+def test_a_removal_that_would_leave_no_majority_is_refused(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         nodes.nodes[2].kill()
@@ -196,8 +196,8 @@ def test_a_node_stays_where_the_others_would_have_no_majority(tmp_path: Path) ->
         assert members(nodes, 1)[2] == {1, 2, 3}
 
 
-def test_a_node_that_is_cut_off_is_told_by_whom_it_asks(tmp_path: Path) -> None:
-    """It is stopped in its tracks while it is removed, and goes on as if nothing had happened."""
+def test_a_node_that_was_cut_off_learns_of_its_removal_from_the_others(tmp_path: Path) -> None:
+    """The node is frozen during its removal, so it resumes without knowing about it."""
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         subprocess.run(["kill", "-STOP", str(nodes.nodes[3].pid)], check=True)
@@ -225,7 +225,7 @@ def test_kafkas_own_requests_remove_a_node_too(tmp_path: Path) -> None:
         assert members(nodes, 1) == [{1}] * 3
 
 
-def test_a_removal_that_the_controllers_death_cuts_short_ends_the_same_everywhere(tmp_path: Path) -> None:
+def test_all_nodes_agree_on_a_removal_interrupted_by_a_controller_crash(tmp_path: Path) -> None:
     chance = random.Random(1)
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
@@ -244,7 +244,7 @@ def test_a_removal_that_the_controllers_death_cuts_short_ends_the_same_everywher
                 nodes.nodes[controller].kill()
                 answer = client.receive(request, 0)
             nodes.nodes[controller].start()
-            if answer.error_code == ErrorCode.REQUEST_TIMED_OUT:  # it may have been done, or not
+            if answer.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the outcome is unknown
                 leaving.kill()
                 leaving.launch()
                 ask(nodes, asked, request, 0)

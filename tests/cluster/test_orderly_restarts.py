@@ -1,4 +1,4 @@
-"""Nodes stop in an orderly way: the others know at once, another one controls, and metadata commands hardly wait."""
+"""Graceful shutdowns: the other nodes know immediately, a new controller takes over, and commands barely wait."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ pytestmark = pytest.mark.slow
 
 SHORTEST_ELECTION_S = 0.6
 CALM_COMMANDS = 40
-"""So many show how long one takes at the worst on this machine, with what else it does, when nothing is restarted."""
+"""Commands for the baseline: the worst latency under this machine's current load, with no restarts."""
 STOP_S = 5.0
-"""Far above the two seconds that a farewell may take where nobody answers."""
+"""Well above the two seconds that a node may spend announcing its shutdown when no peer responds."""
 
 
 def stop_in_time(nodes: ClusterOfProcesses, node_id: int) -> None:
@@ -31,7 +31,7 @@ def no_complaints(nodes: ClusterOfProcesses) -> None:
         assert "declared this node dead" not in node.log_text()
 
 
-def test_metadata_commands_hardly_wait_while_each_node_in_turn_is_restarted(tmp_path: Path) -> None:
+def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controllers = []
@@ -50,7 +50,7 @@ def test_metadata_commands_hardly_wait_while_each_node_in_turn_is_restarted(tmp_
         no_complaints(nodes)
 
 
-def test_the_others_know_at_once_of_a_node_that_stops(tmp_path: Path) -> None:
+def test_the_other_nodes_know_immediately_when_a_node_stops(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controller = nodes.controller(1)
@@ -63,7 +63,7 @@ def test_the_others_know_at_once_of_a_node_that_stops(tmp_path: Path) -> None:
         no_complaints(nodes)
 
 
-def test_a_node_stops_in_time_when_nobody_is_there_to_be_told(tmp_path: Path) -> None:
+def test_a_node_stops_in_time_when_all_its_peers_are_down(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controller = nodes.controller(1)
@@ -74,5 +74,5 @@ def test_a_node_stops_in_time_when_nobody_is_there_to_be_told(tmp_path: Path) ->
             node.launch()
         for node in nodes.nodes.values():
             node.wait_ready()
-        for node_id in nodes.nodes:  # the last one finds nobody
+        for node_id in nodes.nodes:  # the last node has no peers left
             stop_in_time(nodes, node_id)

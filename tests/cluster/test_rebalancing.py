@@ -25,7 +25,7 @@ def leaders(nodes: ClusterOfProcesses) -> list[int]:
 
 
 def produce(bootstrap: str, is_over: threading.Event, failures: list[str]) -> int:
-    """Write a number to each partition, again and again, each when the one before is stored; gives how many rounds."""
+    """Write a number to each partition and wait until it is stored, in a loop. Return the number of rounds."""
     producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
     count = 0
     while not is_over.is_set():
@@ -50,7 +50,7 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
 ) -> None:
     monkeypatch.setenv("WALRUS_MONITOR_CHECK_MS", str(LOOK_MS))
     with cluster(tmp_path, 1) as nodes:
-        admin = nodes.admin(1)  # it must outlive its answer
+        admin = nodes.admin(1)  # the client must outlive the request
         admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(PATIENCE_S)
         is_over, failures, counts = threading.Event(), list[str](), list[int]()
         load = threading.Thread(target=lambda: counts.append(produce(nodes.nodes[1].bootstrap, is_over, failures)))
@@ -64,7 +64,7 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
                 node.start()
             eventually(lambda: sorted(leaders(nodes)) == [1, 1, 2, 2, 3, 3])
             settled = leaders(nodes)
-            time.sleep(10 * LOOK_MS / 1000)  # time itself is what is waited for: nothing is to happen
+            time.sleep(10 * LOOK_MS / 1000)  # a real wait, to check that nothing moves
             assert leaders(nodes) == settled
         finally:
             is_over.set()

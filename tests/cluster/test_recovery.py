@@ -1,4 +1,4 @@
-"""A cluster whose majority is lost for good: a node that is left goes on, with all that it has."""
+"""A cluster loses its majority for good. A surviving node is recovered and keeps its data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PARTITIONS = 3
 
 
 def recover(node: BrokerProcess, *words: str, answer: str = "") -> subprocess.CompletedProcess[str]:
-    """What the command says about a node's data folder."""
+    """Run ``walrusmq node recover`` on a node's data folder."""
     command = [*installed_command(), "node", "recover", "--data-dir", str(node.data), *words]
     return subprocess.run(command, input=answer, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
 
@@ -46,7 +46,7 @@ def member_of(nodes: ClusterOfProcesses, group: str) -> Iterator[Consumer]:
 
 
 def consumed(nodes: ClusterOfProcesses, group: str, count: int) -> list[str]:
-    """So many values, by a new member of a group."""
+    """Read ``count`` values as a new member of a group."""
     values: list[str] = []
     with member_of(nodes, group) as consumer:
 
@@ -58,7 +58,7 @@ def consumed(nodes: ClusterOfProcesses, group: str, count: int) -> list[str]:
     return sorted(values)
 
 
-def test_the_one_node_that_is_left_goes_on_without_the_lost_ones(tmp_path: Path) -> None:
+def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         topic = NewTopic(TOPIC, num_partitions=PARTITIONS, replication_factor=1)
@@ -89,7 +89,7 @@ def test_the_one_node_that_is_left_goes_on_without_the_lost_ones(tmp_path: Path)
         assert consumed(nodes, "others", 1) == ["before"], "what this node had is there"
         produce(nodes, "after")
         assert consumed(nodes, "others", 3) == ["after"] * 3
-        for number in range(8):  # each group has its place in one of the partitions of __consumer_offsets
+        for number in range(8):  # to cover several partitions of __consumer_offsets
             assert consumed(nodes, f"group-{number}", 4) == ["after"] * 3 + ["before"]
         nodes.nodes[4] = BrokerProcess(tmp_path / "4", {"join": left.internal}).start()
         eventually(lambda: sorted(nodes.metadata(4).brokers) == [1, 4])

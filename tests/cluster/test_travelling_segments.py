@@ -41,12 +41,12 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcess
 
 def create(nodes: ClusterOfProcesses, topic: str, **configs: str) -> None:
     config = {"walrus.segment.entries": str(ENTRIES)} | {name.replace("_", "."): text for name, text in configs.items()}
-    admin = nodes.admin(1)  # it must outlive its answer
+    admin = nodes.admin(1)  # the client must outlive the request
     admin.create_topics([NewTopic(topic, 1, 1, config=config)])[topic].result(PATIENCE_S)
 
 
 def produced(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, bytes]:
-    """The values that were acknowledged, by their offsets. Each is sent when the one before is stored."""
+    """Produce records one at a time, and return the acknowledged values by offset."""
     acknowledged: dict[int, bytes] = {}
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True})
 
@@ -78,7 +78,7 @@ def state(nodes: ClusterOfProcesses, topic: str, node_id: int = 1) -> dict[str, 
     return printed
 
 
-def test_leadership_goes_round_and_every_node_leads_to_the_whole_log(nodes: ClusterOfProcesses) -> None:
+def test_leadership_rotates_and_the_whole_log_is_readable_through_every_node(nodes: ClusterOfProcesses) -> None:
     create(nodes, "logs")
     acknowledged = produced(nodes, "logs", 10 * ENTRIES)
     shown = state(nodes, "logs")
@@ -92,7 +92,7 @@ def test_leadership_goes_round_and_every_node_leads_to_the_whole_log(nodes: Clus
         assert consumed(node.bootstrap, "logs", len(acknowledged)) == acknowledged
 
 
-def test_batches_in_flight_are_stored_once_and_in_order_though_the_leader_changes(nodes: ClusterOfProcesses) -> None:
+def test_batches_in_flight_are_stored_once_and_in_order_when_the_leader_changes(nodes: ClusterOfProcesses) -> None:
     create(nodes, "flying")
     count, errors = 20 * ENTRIES, []
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "batch.num.messages": 5})
@@ -104,7 +104,7 @@ def test_batches_in_flight_are_stored_once_and_in_order_though_the_leader_change
     assert list(consumed(nodes.bootstrap, "flying", count).values()) == [b"%d" % number for number in range(count)]
 
 
-def test_the_sizes_that_all_nodes_tell_add_up_to_the_log(nodes: ClusterOfProcesses) -> None:
+def test_the_sizes_reported_by_all_nodes_add_up_to_the_log_size(nodes: ClusterOfProcesses) -> None:
     create(nodes, "sized")
     produced(nodes, "sized", 5 * ENTRIES)
     admin = KafkaAdminClient(bootstrap_servers=nodes.bootstrap)
@@ -129,7 +129,9 @@ def test_a_pinned_topic_stays_where_it_is(nodes: ClusterOfProcesses) -> None:
     assert len(set(shown["segment_leaders"].values())) == 1
 
 
-def test_while_a_holder_is_down_the_partition_takes_records_and_is_whole_afterwards(nodes: ClusterOfProcesses) -> None:
+def test_a_partition_accepts_records_while_a_holder_is_down_and_is_complete_afterwards(
+    nodes: ClusterOfProcesses,
+) -> None:
     create(nodes, "held")
     acknowledged = produced(nodes, "held", 6 * ENTRIES)
     shown = state(nodes, "held")
@@ -142,7 +144,7 @@ def test_while_a_holder_is_down_the_partition_takes_records_and_is_whole_afterwa
     assert consumed(nodes.bootstrap, "held", len(acknowledged)) == acknowledged
 
 
-def test_a_node_that_was_frozen_for_longer_than_its_lease_takes_nothing_on_the_strength_of_it(
+def test_a_node_frozen_for_longer_than_its_lease_rejects_appends(
     nodes: ClusterOfProcesses,
 ) -> None:
     create(nodes, "frozen")
@@ -153,7 +155,7 @@ def test_a_node_that_was_frozen_for_longer_than_its_lease_takes_nothing_on_the_s
         client.ask(MetadataRequest(topics=[]), 12)
         os.kill(nodes.nodes[leader].pid, signal.SIGSTOP)
         client.send(produce_request("frozen", batch_of(b"late")), 9)
-        time.sleep(LEASE_S + 0.2)  # time itself is what is waited for
+        time.sleep(LEASE_S + 0.2)  # a real wait, so that the lease expires
         os.kill(nodes.nodes[leader].pid, signal.SIGCONT)
         (topic,) = client.receive(produce_request("frozen", batch_of(b"late")), 9).responses
     assert topic.partition_responses[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -162,12 +164,12 @@ def test_a_node_that_was_frozen_for_longer_than_its_lease_takes_nothing_on_the_s
 
 
 def walrusmq(nodes: ClusterOfProcesses, *words: str) -> subprocess.CompletedProcess[str]:
-    """A command that asks node 1."""
+    """Run a command against node 1."""
     command = [str(Path(sys.executable).with_name("walrusmq")), *words, "--bootstrap", nodes.nodes[1].bootstrap]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_a_rollover_by_hand_goes_to_the_next_node_or_the_one_that_is_wanted(nodes: ClusterOfProcesses) -> None:
+def test_a_manual_rollover_goes_to_the_next_node_or_the_requested_one(nodes: ClusterOfProcesses) -> None:
     create(nodes, "by-hand", walrus_rotation="off")
     acknowledged = produced(nodes, "by-hand", 1)
     first = state(nodes, "by-hand")["leader_node"]

@@ -1,4 +1,4 @@
-"""What any node has answered holds on every other one at once: nobody has to ask twice."""
+"""A change that one node has acknowledged is immediately visible on all others, so clients needn't retry."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponseTopic
 from walrusmq.protocol.records.batch import decode_batches
 
-#: Without the wait for the others, one answer in four was ahead of some node.
+#: Without waiting for the other nodes, one response in four arrived before some node had the change.
 ROUNDS = 20
 TIMEOUT_MS = 10_000
 TOPIC = 2
-#: A node that hangs is waited for half a second, by as many requests as come before its connection is given up.
+#: Every request waits this long until the connection to the hung node is dropped.
 HANGING_S = 0.5
-"""How long an answer waits for a node that hangs, until the others give it up."""
+"""How long a response waits for a hung node."""
 
 pytestmark = pytest.mark.slow
 
@@ -69,20 +69,20 @@ def create(client: RawClient, name: str) -> None:
 
 
 def turns(clients: Clients) -> Iterator[tuple[RawClient, list[RawClient], str]]:
-    """So many rounds: a node to be asked, the others, and a name."""
+    """For each round, yield the node to ask, the other nodes, and a new topic name."""
     for round_ in range(ROUNDS):
         asked = round_ % len(clients) + 1
         others = [client for node_id, client in clients.items() if node_id != asked]
         yield clients[asked], others, f"{os.urandom(4).hex()}-{round_}"
 
 
-def test_a_topic_that_was_created_is_known_everywhere(clients: Clients) -> None:
+def test_a_new_topic_is_visible_on_every_node(clients: Clients) -> None:
     for asked, others, name in turns(clients):
         create(asked, name)
         assert [known(other, name).error_code for other in others] == [ErrorCode.NONE] * 2
 
 
-def test_a_topic_that_was_created_is_produced_to_and_read_at_its_leader(clients: Clients) -> None:
+def test_a_new_topic_can_be_written_and_read_immediately(clients: Clients) -> None:
     for asked, _, name in turns(clients):
         create(asked, name)
         (partition,) = known(asked, name).partitions
@@ -94,13 +94,13 @@ def test_a_topic_that_was_created_is_produced_to_and_read_at_its_leader(clients:
         assert [record.value for record in batch.records] == [b"at once"]
 
 
-def test_a_topic_that_was_made_on_demand_is_known_everywhere(clients: Clients) -> None:
+def test_an_auto_created_topic_is_visible_on_every_node(clients: Clients) -> None:
     for asked, others, name in turns(clients):
         assert known(asked, name, may_create=True).error_code == ErrorCode.NONE
         assert [known(other, name).error_code for other in others] == [ErrorCode.NONE] * 2
 
 
-def test_more_partitions_are_known_everywhere(clients: Clients) -> None:
+def test_new_partitions_are_visible_on_every_node(clients: Clients) -> None:
     for asked, others, name in turns(clients):
         create(asked, name)
         more = [CreatePartitionsTopic(name=name, count=4, assignments=None)]
@@ -109,7 +109,7 @@ def test_more_partitions_are_known_everywhere(clients: Clients) -> None:
         assert [len(known(other, name).partitions) for other in others] == [4, 4]
 
 
-def test_settings_that_were_altered_are_known_everywhere(clients: Clients) -> None:
+def test_altered_settings_are_visible_on_every_node(clients: Clients) -> None:
     create(clients[1], "altered")
     for number, (asked, others, _) in enumerate(turns(clients)):
         config = AlterableConfig(name="retention.ms", config_operation=0, value=str(number))
@@ -124,7 +124,7 @@ def test_settings_that_were_altered_are_known_everywhere(clients: Clients) -> No
             assert found.results[0].configs[0].value == str(number)
 
 
-def test_a_topic_that_was_deleted_is_gone_everywhere(clients: Clients) -> None:
+def test_a_deleted_topic_is_gone_from_every_node(clients: Clients) -> None:
     for asked, others, name in turns(clients):
         create(asked, name)
         deleted = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=TIMEOUT_MS)
@@ -133,7 +133,7 @@ def test_a_topic_that_was_deleted_is_gone_everywhere(clients: Clients) -> None:
         assert codes == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 2
 
 
-def test_a_node_that_hangs_holds_up_others_for_a_moment_only(nodes: ClusterOfProcesses, clients: Clients) -> None:
+def test_a_hung_node_only_delays_the_others_briefly(nodes: ClusterOfProcesses, clients: Clients) -> None:
     controller = nodes.controller(1)
     hanging, asked = (node_id for node_id in clients if node_id != controller)
     os.kill(nodes.nodes[hanging].pid, signal.SIGSTOP)

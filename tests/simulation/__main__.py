@@ -1,4 +1,4 @@
-"""The simulator's command: one seed with its story, or many with their figures."""
+"""The simulator's command line: run one seed with its trace, or many with statistics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PROGRESS_S = 10
 
 
 def main() -> int:
-    """Run what the arguments say; 1 if any seed fails."""
+    """Run the command. Return 1 if any seed fails."""
     parser = argparse.ArgumentParser(prog="simulation", description="Whole clusters in virtual time, drawn from seeds.")
     parser.add_argument("--seed", type=int, help="run this one alone")
     parser.add_argument("--segments", action="store_true", help="with partitions whose segments travel")
@@ -30,8 +30,8 @@ def main() -> int:
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core")
     arguments = parser.parse_args()
     world = SegmentWorld if arguments.segments else World
-    logging.disable()  # the broker's parts tell much that is no news here
-    warnings.simplefilter("ignore", RuntimeWarning)  # what a node was about to begin when it crashed never runs
+    logging.disable()  # the broker would log a lot about the injected faults
+    warnings.simplefilter("ignore", RuntimeWarning)  # a crashed node leaves coroutines that never ran
     if arguments.seed is not None:
         return run_one(arguments.seed, world, arguments.minutes, with_trace=arguments.trace)
     seeds = range(arguments.first, arguments.first + arguments.seeds)
@@ -39,7 +39,7 @@ def main() -> int:
 
 
 def run_one(seed: int, world: type[World], minutes: int | None, *, with_trace: bool) -> int:
-    """Run a seed, and say how it went."""
+    """Run one seed and report the result."""
     outcome = run_seed(seed, show=print if with_trace else None, world=world, minutes=minutes)
     for failure in outcome.failures:
         print(failure)
@@ -49,7 +49,7 @@ def run_one(seed: int, world: type[World], minutes: int | None, *, with_trace: b
 
 
 def run_many(seeds: range, processes: int, world: type[World], minutes: int | None) -> int:
-    """Run seeds, show each failure as it comes; at the end, or when interrupted, the figures of all that passed."""
+    """Run seeds and print failures as they occur. When done or interrupted, print statistics for those that passed."""
     progress = Progress(len(seeds))
     try:
         for outcome in run_in_processes(seeds, processes, world, minutes):
@@ -61,7 +61,7 @@ def run_many(seeds: range, processes: int, world: type[World], minutes: int | No
 
 
 class Progress:
-    """How far a run of many seeds has got."""
+    """The progress of a run of many seeds."""
 
     def __init__(self, seeds: int) -> None:
         self.failed = 0
@@ -70,7 +70,7 @@ class Progress:
         self._began_s = self._shown_s = time.monotonic()
 
     def add(self, outcome: Outcome) -> None:
-        """Some more seeds are done."""
+        """Count a finished batch of seeds."""
         self._total.add(outcome.statistics)
         self.failed += len(outcome.failures)
         for failure in outcome.failures:
@@ -80,7 +80,7 @@ class Progress:
             print(f"{self._total.worlds} of {self._seeds} seeds passed, {self.failed} failed", file=sys.stderr)
 
     def print_figures(self, processes: int) -> None:
-        """All that has been counted."""
+        """Print the statistics."""
         took_s = time.monotonic() - self._began_s
         print("\n".join(self._total.lines()))
         print(f"{'seeds failed':<28} {self.failed:,}")
@@ -90,5 +90,5 @@ class Progress:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # a long trace is looked at with head and less
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # long traces get piped into head or less
     sys.exit(main())

@@ -1,7 +1,7 @@
-"""What must hold at every step, whatever happens. Each check has a name; what breaks it raises Violation.
+"""The invariants that must hold at every step. Each check has a name, and raises Violation if it fails.
 
-The properties are those of the Raft paper (figure 3) and of linearizability; a few more are rules that keep them,
-looked at directly, since a broken rule does harm only in one schedule of many thousands.
+They are the properties in the Raft paper (figure 3), plus linearizability. Some rules that these depend on are also
+checked directly, because a broken rule only causes visible harm in one of many thousand schedules.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ LINEARIZABLE = "answers are linearizable"
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """An entry that some node has taken for committed, and the term in which the first one did."""
+    """An entry that some node considers committed, and the term in which that first happened."""
 
     entry: Entry
     in_term: int
@@ -55,7 +55,7 @@ class Committed:
 
 @dataclass(slots=True)
 class _Known:
-    """An entry that some log has, by its index and term; ``only_at``: the node that had it, None: there are several."""
+    """An entry in some log, by index and term. ``only_at`` is the only node that had it, or None if several did."""
 
     entry: Entry
     previous_term: int | None
@@ -63,7 +63,7 @@ class _Known:
 
 
 class Checks:
-    """Sees every node of a world at every step, and remembers what may never change."""
+    """Sees every node of a world at every step, and remembers what must never change."""
 
     def __init__(self, disks: dict[int, Disk], statistics: Statistics) -> None:
         self.committed: dict[int, Committed] = {}
@@ -71,7 +71,7 @@ class Checks:
         self.acknowledged: dict[str, int] = {}
         """The index of each acknowledged command."""
         self.latest_leader: RaftMember | None = None
-        """The one of the greatest term that has led."""
+        """The leader with the highest term so far."""
         self.disks = disks
         self.make_image: Callable[[], Image] = Image
         self._replayed: list[Image] = []
@@ -84,7 +84,7 @@ class Checks:
         self._entries: dict[tuple[int, int], _Known] = {}
         self._commits: dict[int, int] = {}
         self._members: dict[int, Configuration] = {}
-        """What each node knew as committed, and as the members, after its last step."""
+        """Each node's view of the commit index and the membership after its last step."""
         self._commands: dict[str, int] = {}
         self._history: dict[str, list[tuple[int, str]]] = {}
         """For each key the indexes at which it was set, and to what."""
@@ -93,9 +93,9 @@ class Checks:
         self._voters: tuple[int, frozenset[int]] | None = None
 
     def started(self, member: RaftMember) -> None:
-        """A start begins from what is durable: a snapshot at the most.
+        """A node starts from its durable state, with at most a snapshot applied.
 
-        What a node that is alone lost unsynced was never anywhere else; of a failed write anything may be there.
+        Unsynced entries that a single node lost never existed elsewhere. Any part of a failed write may be on disk.
         """
         self._commits[member.node_id] = member.image.applied_index
         self._members[member.node_id] = member.core.configuration
@@ -103,7 +103,7 @@ class Checks:
             self.forgot(member)
 
     def forgot(self, member: RaftMember) -> None:
-        """A node that is alone goes on in its term with what its disk has: what else it had was never anywhere else."""
+        """A single node continues its term from what is on disk. The entries it dropped never existed elsewhere."""
         own = [place for place, known in self._entries.items() if known.only_at == member.node_id]
         for place in own:
             del self._entries[place]
@@ -114,7 +114,7 @@ class Checks:
             previous_term = entry.term
 
     def handed_out(self, member: RaftMember, ready: Ready) -> None:
-        """New entries join the log where they may."""
+        """New entries must be appended at a valid position."""
         if ready.snapshot is not None:
             self._statistics.snapshots_installed += 1
             self._check_snapshot(member, ready.snapshot)
@@ -135,7 +135,7 @@ class Checks:
                 self._check_change(member, entry)
 
     def sending(self, member: RaftMember, message: Message) -> None:
-        """What a message says must be on stable storage."""
+        """What a message promises must be on stable storage."""
         disk = self.disks[member.node_id]
         hard_state = disk.hard_state
         match message:
@@ -169,16 +169,16 @@ class Checks:
             )
 
     def restored(self, member: RaftMember, snapshot: Snapshot) -> None:
-        """A restored image is the one that applying the entries makes."""
+        """A restored image must equal the result of applying the entries."""
         self._check_image(member.node_id, snapshot.last_index, member.image)
 
     def snapshot_taken(self, member: RaftMember, snapshot: Snapshot) -> None:
-        """A snapshot says the truth about itself."""
+        """A snapshot's metadata must match its content."""
         self._statistics.snapshots_taken += 1
         self._check_snapshot(member, snapshot)
 
     def settled(self, member: RaftMember) -> None:
-        """After each step: who leads, and what has been committed."""
+        """Check the leader and the committed entries after each step."""
         core = member.core
         if core.role is Role.LEADER:
             self._check_leader(member)
@@ -189,11 +189,11 @@ class Checks:
         self._members[member.node_id] = core.configuration
 
     def begin_operation(self) -> int:
-        """A client asks for something; gives what must be in its answer, as an index."""
+        """Begin a client operation. Return the lowest index that its result must reflect."""
         return self._completed_index
 
     def command_acknowledged(self, command_id: str, index: int, asked_at: int) -> None:
-        """A command is committed: for good, and behind all that was complete when it was asked for."""
+        """An acknowledged command must be committed, after every operation that finished before it began."""
         if command_id in self._refused:
             raise Violation(AT_MOST_ONCE, f"command {command_id} was refused and is acknowledged")
         if self._commands.get(command_id) != index:
@@ -206,13 +206,13 @@ class Checks:
         self._completed_index = max(self._completed_index, index)
 
     def command_refused(self, command_id: str) -> None:
-        """A command was refused for certain."""
+        """A command was definitely refused."""
         if command_id in self._commands:
             raise Violation(AT_MOST_ONCE, f"command {command_id} is applied, and is refused")
         self._refused.add(command_id)
 
     def read_answered(self, key: str, value: str | None, index: int, asked_at: int) -> None:
-        """A read sees all that was complete when it was asked for."""
+        """A read must see every operation that finished before it began."""
         if index < asked_at:
             raise Violation(
                 LINEARIZABLE, f"a read of {key} began after {asked_at} was complete, and is answered as of {index}"
@@ -225,7 +225,7 @@ class Checks:
         self._completed_index = max(self._completed_index, index)
 
     def check_end(self, member: RaftMember) -> None:
-        """Once all is calm every node has all that was acknowledged, and nothing else than the others."""
+        """At the end, all nodes must have the same state, including every acknowledged command."""
         self._check_image(member.node_id, member.image.applied_index, member.image)
         applied_index = member.image.applied_index
         due = {command_id for command_id, index in self.acknowledged.items() if index <= applied_index}
@@ -234,7 +234,7 @@ class Checks:
             raise Violation(ACKNOWLEDGED_KEPT, f"node {member.node_id} lacks {sorted(missing)}")
 
     def image_at(self, index: int) -> Image:
-        """What applying the entries up to this one makes. Valid until the next call, which may continue from it."""
+        """The image after applying entries up to this one. Valid until the next call, which may reuse it."""
         earlier = [image for image in self._replayed if image.applied_index <= index]
         image = max(earlier, key=lambda each: each.applied_index, default=None)
         if image is None:
@@ -334,7 +334,7 @@ class Checks:
             raise Violation(
                 COMMIT_RULE, f"node {member.node_id} leads in term {core.term} and commits {core.commit} of {term}"
             )
-        # in one step it may have counted first, and begun a change of the members then
+        # within one step, it may have counted the replicas first and then begun a membership change
         if not any(
             self._is_synced_by_majority(configuration.voters, core.commit, term)
             for configuration in (core.configuration, self._members[member.node_id])

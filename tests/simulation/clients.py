@@ -1,6 +1,6 @@
-"""Those who use the group: clients with one operation at a time, and an administrator who changes its members.
+"""The group's users: clients that run one operation at a time, and an administrator who changes the membership.
 
-They reach every node, also those that are cut off from the others: a deposed leader must not answer them.
+They can reach every node, even one that is cut off from the others. A deposed leader must not answer them.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ KEYS = 6
 READS = 0.35
 """The share of reads among a client's operations."""
 ASK_US = (100, 3_000)
-"""How long a request takes to the node, and an answer back."""
+"""The one-way latency between a client and a node."""
 PATIENCE_US = (150 * US_PER_MS, 1_500 * US_PER_MS)
-"""After so long a client takes the outcome for unknown and goes on."""
+"""After this timeout, a client treats the outcome as unknown and moves on."""
 WANDERING = 0.2
-"""The share of operations that go to any node, whoever leads as far as the client knows."""
+"""The share of operations that go to a random node instead of the known leader."""
 MAX_NODES = 8
 MAX_VOTERS = 5
 
@@ -54,17 +54,17 @@ class Group(Protocol):
         """The Raft member of a node that is up."""
 
     def add_node(self) -> int:
-        """Have a further node, with an empty disk, started."""
+        """Start another node with an empty disk."""
 
     def retire(self, node_id: int) -> None:
-        """A node was removed for certain: it may be switched off."""
+        """Report that a node was definitely removed, so it may be shut down."""
 
 
 Question = Callable[[RaftMember, Answer], None]
 
 
 def ask(group: Group, random: Random, node_id: int, question: Question, answer: Answer) -> None:
-    """Put a question to a node's member, and bring what it says back: each way takes a moment, or for ever."""
+    """Send a request to a node's member and deliver the response. Each is delayed, and may never arrive."""
 
     def arrive() -> None:
         member = group.member(node_id)
@@ -111,7 +111,7 @@ class Client:
         command = Command(f"{self._name}-{operation}", key, str(operation))
 
         def decided(outcome: Any) -> None:
-            """At the node, at once: what it says holds even if nobody hears it."""
+            """Runs immediately at the node: its decision counts even if the response is lost."""
             if isinstance(outcome, Acknowledged):
                 checks.command_acknowledged(command.command_id, outcome.index, asked_at)
                 self._group.statistics.acknowledged += 1
@@ -168,7 +168,7 @@ class Client:
 
 
 class Administrator:
-    """Wishes for other members and another leader now and then, of whoever claims to lead."""
+    """Occasionally asks a node that claims to lead for a membership change or a leadership transfer."""
 
     def __init__(self, group: Group, random: Random, gap_us: int) -> None:
         self._group = group
@@ -178,7 +178,7 @@ class Administrator:
         self._plan_next()
 
     def stop(self) -> None:
-        """Wish for nothing more."""
+        """Stop making requests."""
         self._is_at_work = False
 
     def _plan_next(self) -> None:
@@ -233,7 +233,7 @@ class Administrator:
         def changed(outcome: Any) -> None:
             self._group.trace.note("admin", f"{change}: {outcome}")
             if isinstance(outcome, Acknowledged) and isinstance(change, RemoveMember):
-                # it goes on for a while, without knowing perhaps, and must disturb nobody
+                # it runs for a while longer, perhaps unaware of its removal, and must not disrupt the others
                 self._group.events.after(
                     self._random.randrange(5 * US_PER_S), lambda: self._group.retire(change.node_id)
                 )

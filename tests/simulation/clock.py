@@ -1,4 +1,4 @@
-"""The clock of one node: it begins anywhere, runs a little fast or slow, and begins anew with the machine."""
+"""A node's clock. It starts at a random value, runs slightly fast or slow, and resets when the machine restarts."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from random import Random
 from simulation.events import US_PER_S, EventQueue
 
 MAX_DRIFT_PPM = 10_000
-"""One in a hundred: some hundred times what a quartz does, and well within what `lease.margin.ms` makes up for."""
+"""One percent: hundreds of times the drift of a quartz clock, but well within what `lease.margin.ms` covers."""
 MAX_BEGIN_S = 1_000_000
 """A machine may have been up for some days."""
 

@@ -1,4 +1,4 @@
-"""Nodes with a fault each, as people have really built them: the simulator must see every one."""
+"""Nodes with one deliberate bug each, of kinds that real implementations have had. The simulator must catch all."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from walrusmq.consensus.raft.types import (
 
 UNSYNCED_US = 300 * US_PER_MS
 CUT_TOO_FAR = 5
-"""Entries behind a snapshot that a faulty driver removes with those before it."""
+"""How many entries after a snapshot a faulty driver removes by mistake."""
 
 
 class DiskThatSyncsVotesLater(Disk):
-    """Says at once that term and vote are synced; they get to the disk a while later, if it lives."""
+    """Reports the term and vote as synced immediately, but only writes them later, unless it crashes first."""
 
     def save(self, steps: Sequence[Step], done: Callable[[bool], None]) -> None:
         rest = []
@@ -48,7 +48,7 @@ class DiskThatSyncsVotesLater(Disk):
 
 
 class DiskThatForgetsVotes(Disk):
-    """Keeps the term, and loses the vote with the memory."""
+    """Persists the term, but loses the vote in a crash."""
 
     def read(self) -> Stored:
         stored = super().read()
@@ -56,21 +56,21 @@ class DiskThatForgetsVotes(Disk):
 
 
 class SnapshotsWithoutTerm(RaftMember):
-    """Takes snapshots that don't say of which term their last entry was."""
+    """Takes snapshots that omit the term of their last entry."""
 
     def take_snapshot(self, index: int) -> Snapshot:
         return super().take_snapshot(index)._replace(last_term=0)
 
 
 class SnapshotsOfThePresentTerm(RaftMember):
-    """Writes the node's term where that of the last entry belongs."""
+    """Writes the node's current term instead of the last entry's term."""
 
     def take_snapshot(self, index: int) -> Snapshot:
         return super().take_snapshot(index)._replace(last_term=self.core.term)
 
 
 class SnapshotsOfLaterEntries(RaftMember):
-    """Has the log cut where it ends, though the snapshot stands for less: what is behind it is gone for others."""
+    """Labels a snapshot with a later index than it covers, so the entries in between are lost."""
 
     def take_snapshot(self, index: int) -> Snapshot:
         snapshot = super().take_snapshot(index)
@@ -81,7 +81,7 @@ class SnapshotsOfLaterEntries(RaftMember):
 
 
 class CutsWhatIsTheSame(RaftNode):
-    """Ends its log where a message ends, also where nothing differs: a late message takes away what came since."""
+    """Truncates its log where a message ends, even without a conflict, so a late message deletes newer entries."""
 
     def _take_entries(self, prev: int, entries: tuple[Entry, ...]) -> None:
         super()._take_entries(prev, entries)
@@ -92,7 +92,7 @@ class CutsWhatIsTheSame(RaftNode):
 
 
 class AcknowledgesBeforeSync(RaftNode):
-    """Tells the leader of entries that are in memory alone."""
+    """Acknowledges entries that are only in memory."""
 
     def ready(self, now_s: float) -> Ready | None:
         ready = super().ready(now_s)
@@ -104,7 +104,7 @@ class AcknowledgesBeforeSync(RaftNode):
 
 
 class HeartbeatsWaitForSyncs(RaftNode):
-    """Answers nothing while a sync is under way, not even what promises nothing new."""
+    """Sends no responses during a sync, not even those that promise nothing new."""
 
     def ready(self, now_s: float) -> Ready | None:
         ready = super().ready(now_s)
@@ -116,7 +116,7 @@ class HeartbeatsWaitForSyncs(RaftNode):
 
 
 class CountsSnapshotsBeforeTheirSync(RaftNode):
-    """Answers heartbeats as if a snapshot that is being installed were there already."""
+    """Answers heartbeats as if a snapshot that it is still installing were already durable."""
 
     def _install(self, snapshot: Snapshot) -> None:
         super()._install(snapshot)
@@ -124,7 +124,7 @@ class CountsSnapshotsBeforeTheirSync(RaftNode):
 
 
 class NoPreVote(RaftNode):
-    """Raises its term whenever it hears no leader."""
+    """Increments its term whenever it doesn't hear from a leader."""
 
     def _pre_vote(self, now_s: float) -> None:
         self._campaign(now_s)
@@ -147,14 +147,14 @@ class VotesTwice(RaftNode):
 
 
 class ReadsWithoutARound(RaftNode):
-    """Answers reads because it led a moment ago."""
+    """Answers reads without confirming that it is still the leader."""
 
     def read_index(self, read_id: int) -> None:
         self.read_done(read_id, max(self.commit, self._leading().first_index))
 
 
 class CommitsBeyondTheMatch(RaftNode):
-    """Tells followers how much is committed in all, who take that for all that they have."""
+    """Sends followers its full commit index, which they apply even to entries that may not match."""
 
     def send(self, message: Message) -> None:
         super().send(replace(message, commit=self.commit) if isinstance(message, AppendRequest) else message)
@@ -165,7 +165,7 @@ class CommitsBeyondTheMatch(RaftNode):
 
 
 class CountsOlderTerms(Leadership):
-    """Takes an entry of an earlier term for committed because a majority has it (figure 8 of the Raft paper)."""
+    """Commits an entry from an earlier term just because a majority has it (figure 8 of the Raft paper)."""
 
     def advance_commit(self, now_s: float) -> None:
         node = self._node
@@ -175,7 +175,7 @@ class CountsOlderTerms(Leadership):
 
 
 class CountsLearners(Leadership):
-    """Takes a member's copy for a voter's."""
+    """Counts learners towards the majority."""
 
     def advance_commit(self, now_s: float) -> None:
         node = self._node
@@ -187,14 +187,14 @@ class CountsLearners(Leadership):
 
 
 class SeveralChangesAtOnce(Leadership):
-    """Begins a change of the members before the last one is committed."""
+    """Begins a membership change before the previous one is committed."""
 
     def checked_change(self, change: Change) -> Configuration:
         return self._node.configuration.changed(change)
 
 
 class ChangesBeforeItsOwnEntry(Leadership):
-    """Begins a change before an entry of its own term is committed, so that it may not know of another's."""
+    """Begins a change before an entry of its own term is committed, so it may miss another leader's change."""
 
     def checked_change(self, change: Change) -> Configuration:
         node = self._node
@@ -204,42 +204,42 @@ class ChangesBeforeItsOwnEntry(Leadership):
 
 
 class LeadsAllAlone(Leadership):
-    """Goes on leading whether anybody answers or not."""
+    """Keeps leading even if no follower responds."""
 
     def _hears_majority(self, now_s: float) -> bool:
         return True
 
 
 class AnswersHeartbeatsAtOnce(SessionMember):
-    """Lengthens sessions because it led a moment ago."""
+    """Extends sessions without confirming that it is still the leader."""
 
     def confirmed_s(self) -> float:
         return float("inf")
 
 
 class ImpatientController(SessionMember):
-    """Gives nodes up before their leases have run out."""
+    """Declares nodes dead before their leases have expired."""
 
     def make_watch(self) -> SessionWatch:
         return SessionWatch(LEASE_S / 2, 0.0)
 
 
 class WatchWithoutGrace(SessionWatch):
-    """Goes by what it has heard itself, also when it has just been elected."""
+    """Relies only on the heartbeats that it received itself, even right after its election."""
 
     def elected(self, now_s: float) -> None:
         self._elected_s = now_s
 
 
 class ControllerWithoutGrace(SessionMember):
-    """Gives up whoever the controller before it had heard."""
+    """Declares nodes dead that were still in contact with the previous controller."""
 
     def make_watch(self) -> SessionWatch:
         return WatchWithoutGrace(LEASE_S, MARGIN_S)
 
 
 def core_with(leadership: type[Leadership]) -> type[RaftNode]:
-    """A core that leads in this way."""
+    """A core that uses the given leader class."""
 
     class Core(RaftNode):
         def _lead(self, now_s: float, first_index: int) -> None:

@@ -14,7 +14,7 @@ from walrusmq.consensus.raft.types import (
 
 
 def describe(message: Message) -> str:
-    """From whom, in which term, and what."""
+    """The sender, term and content of a message."""
     return f"from {message.sender} in term {message.term}: {_content(message)}"
 
 

@@ -1,8 +1,8 @@
-"""What one node has on its disk. What hasn't been synced when the machine fails is there in part, or not at all.
+"""A node's disk. In a crash, unsynced data is partly or completely lost.
 
-A round is a list of steps, each with a sync of its own behind it, as a driver makes them on files of its own: hard
-state, snapshot, log. A crash or a failed sync in the middle of a round leaves some first steps whole, and of the next
-one nothing, or as many of its first entries as the pages that got to the disk hold.
+A round is a list of steps: hard state, snapshot, log. Each has its own sync, because a driver keeps them in separate
+files. A crash or a failed sync during a round leaves a prefix of the steps complete. The next step leaves either
+nothing or a prefix of its entries, depending on the pages that reached the disk.
 """
 
 from __future__ import annotations
@@ -29,35 +29,35 @@ class Wear:
 
 
 SOUND = Wear(sync_us=(200, 2_000), slow=0.0, slow_us=(0, 0), failing=0.0)
-"""A disk on which all is well."""
+"""A healthy disk."""
 
 
 class HardStateStep(NamedTuple):
-    """Replace term and vote: the new ones are there whole, or the old ones are."""
+    """Replace the term and vote atomically."""
 
     hard_state: HardState
 
 
 class SnapshotStep(NamedTuple):
-    """Add a snapshot under its own name: it is there whole, or not at all."""
+    """Add a snapshot atomically, under its own name."""
 
     snapshot: Snapshot
 
 
 class EntriesStep(NamedTuple):
-    """Write entries behind those before the first of them; whatever the log had from there on is void."""
+    """Write entries, replacing everything in the log from the first one's index on."""
 
     entries: tuple[Entry, ...]
 
 
 class RestartLogStep(NamedTuple):
-    """Begin the log anew behind an installed snapshot."""
+    """Start a new log after an installed snapshot."""
 
     after_index: int
 
 
 class PurgeStep(NamedTuple):
-    """Let go of entries that a durable snapshot stands for."""
+    """Drop entries that a durable snapshot covers."""
 
     up_to_index: int
 
@@ -75,19 +75,19 @@ class Stored(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class Round:
-    """Steps on their way to the disk, and whom to tell how it went."""
+    """Steps that are being written, and the callback for the result."""
 
     steps: Sequence[Step]
     done: Callable[[bool], None]
 
 
 class Disk:
-    """The durable state of one node, and what is on its way there."""
+    """The durable state of one node, and its pending writes."""
 
     def __init__(self, events: EventQueue, random: Random, first: Stored) -> None:
         self.wear = SOUND
         self.on_sync: Callable[[Sequence[Step]], None] | None = None
-        """Is told of each round that has been synced."""
+        """Called after each round is synced."""
         self.syncs = 0
         self.failed_syncs = 0
         self.lost_rounds = 0
@@ -106,34 +106,34 @@ class Disk:
         return max(next(reversed(self._log), 0), self.snapshot.last_index)
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry on stable storage; None where there is none, or only a snapshot beyond it."""
+        """The term of an entry on stable storage. None if it doesn't exist or was compacted."""
         if index == self.snapshot.last_index:
             return self.snapshot.last_term
         entry = self._log.get(index)
         return None if entry is None else entry.term
 
     def save(self, steps: Sequence[Step], done: Callable[[bool], None]) -> None:
-        """Make the steps durable, one after the other; tell ``done`` whether that worked. A crash tells nobody."""
+        """Persist the steps in order, then tell ``done`` whether that worked. After a crash, it isn't called."""
         round_ = Round(steps, done)
         self._under_way.append(round_)
         self._plan_end(round_)
 
     def mend(self) -> None:
-        """From now on all is well, also with what is under way."""
+        """Stop injecting faults, including into pending writes."""
         self.wear = SOUND
         self.on_sync = None
         for round_ in self._under_way:
             self._plan_end(round_)
 
     def crash(self) -> None:
-        """The machine fails: each round that is under way is there in part."""
+        """Crash the machine. Only part of each pending round survives."""
         self.lost_rounds += len(self._under_way)
         rounds, self._under_way = self._under_way, []
         for round_ in rounds:
             self._tear(round_.steps)
 
     def read(self) -> Stored:
-        """What a start finds. A log that the snapshot doesn't join is what an installed snapshot has replaced."""
+        """The state at startup. A log that doesn't connect to the snapshot was replaced by an installed snapshot."""
         snapshot = self.snapshot
         entries = tuple(entry for index, entry in self._log.items() if index > snapshot.last_index)
         before = self._log.get(snapshot.last_index)

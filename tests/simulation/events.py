@@ -1,4 +1,4 @@
-"""Virtual time: what is to happen, in its order. Nothing else moves the time, and nothing waits for real."""
+"""Virtual time: an ordered queue of events. Nothing else advances the time, and nothing waits in real time."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ US_PER_MS = 1_000
 US_PER_S = 1_000_000
 
 MAX_EVENTS = 5_000_000
-"""A run makes some ten thousand events. One that makes so many goes round in circles."""
+"""A run has tens of thousands of events. One that reaches this limit is stuck in a loop."""
 
 Action = Callable[[], None]
 
 
 class EventQueue:
-    """Actions with their times, in microseconds since the world began. Those of one time run as they were planned."""
+    """Actions and their times, in microseconds since the start. Ties run in the order they were scheduled."""
 
     def __init__(self) -> None:
         self.now_us = 0
@@ -24,17 +24,17 @@ class EventQueue:
         self._sequence = 0
 
     def at(self, time_us: int, action: Action) -> None:
-        """Plan an action; one that lies in the past runs next."""
+        """Schedule an action. If its time has passed, it runs next."""
         self._sequence += 1
         heapq.heappush(self._planned, (max(time_us, self.now_us), self._sequence, action))
 
     def after(self, delay_us: int, action: Action) -> None:
-        """Plan an action by how long it is until then."""
+        """Schedule an action after a delay."""
         assert delay_us >= 0, "time doesn't go back"
         self.at(self.now_us + delay_us, action)
 
     def run_next(self, until_us: int) -> bool:
-        """Run the next action that is due by ``until_us``. False: there is none, and it is that time now."""
+        """Run the next action that is due by ``until_us``. If there is none, advance to that time and return False."""
         if not self._planned or self._planned[0][0] > until_us:
             self.now_us = max(self.now_us, until_us)
             return False

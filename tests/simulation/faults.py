@@ -1,4 +1,4 @@
-"""What goes wrong, and when: drawn from the seed, one fault after the other, until it is to be calm."""
+"""Injects faults, one after another, until the calm phase. The seed decides which and when."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FAILING_DISK = Wear(sync_us=(200, 2_000), slow=0.3, slow_us=(100_000, 1_500_000)
 
 
 class Victims(Protocol):
-    """What faults can do harm to."""
+    """The parts of the world that faults can affect."""
 
     events: EventQueue
     network: Network
@@ -45,7 +45,7 @@ class Victims(Protocol):
 
 
 class Faults:
-    """Begins at once, ends with `stop`."""
+    """Injects faults from its creation until `stop`."""
 
     def __init__(self, world: Victims, random: Random, plan: Plan) -> None:
         self._world = world
@@ -74,13 +74,13 @@ class Faults:
         self._plan_next()
 
     def cover(self, node: SimulatedNode) -> None:
-        """Have faults befall a node, too."""
+        """Add a node to the targets."""
         if self._is_at_work:
             node.disk.wear = self._plan.wear
             node.disk.on_sync = partial(self._synced, node)
 
     def stop(self) -> None:
-        """From now on all is well: whatever is broken is mended, and whoever is down comes up."""
+        """Stop injecting faults, repair everything, and restart the nodes that are down."""
         self._is_at_work = False
         self._world.network.mend()
         for node in self._world.nodes.values():
@@ -119,7 +119,7 @@ class Faults:
         self._world.events.after(self._draw_us(DOWN_US), lambda: self._restart(node))
 
     def _synced(self, node: SimulatedNode, steps: Sequence[Step]) -> None:
-        """Much hangs on the moment behind a sync: what is on its way then, and what is forgotten."""
+        """The moment after a sync is critical: what is in flight then, and what a crash would lose."""
         is_vote = any(isinstance(step, HardStateStep) for step in steps)
         if self._random.random() < (CRASH_AT_VOTE if is_vote else CRASH_AT_SYNC) * self._plan.harshness:
             self._world.trace.note("fault", AT_A_SYNC)
@@ -146,7 +146,7 @@ class Faults:
         self._later(STORM_US, mend)
 
     def _hold_disks(self) -> None:
-        """Many nodes' disks at once, as where they share one."""
+        """Stall several nodes' disks together, as if they shared one."""
         nodes = list(self._world.nodes.values())
         held = [node.disk for node in self._random.sample(nodes, self._random.randint(1, len(nodes)))]
         for disk in held:
@@ -165,7 +165,7 @@ class Faults:
         self._isolate(self._leader())
 
     def _split(self) -> None:
-        """Two sides; now and then a node that both sides reach."""
+        """Split the network in two. Sometimes one node can reach both sides."""
         nodes = list(self._world.nodes)
         self._random.shuffle(nodes)
         middle = self._random.randrange(1, len(nodes)) if len(nodes) > 1 else 0
@@ -204,7 +204,7 @@ class Faults:
         self._later(STORM_US, calm_down)
 
     def _later(self, span_us: tuple[int, int], action: Callable[[], None]) -> None:
-        """Undo a fault after a while, unless all has been mended meanwhile."""
+        """Undo a fault after a while, unless everything has been repaired by then."""
 
         def undo() -> None:
             if self._is_at_work:
@@ -213,7 +213,7 @@ class Faults:
         self._world.events.after(self._draw_us(span_us), undo)
 
     def _draw_us(self, span_us: tuple[int, int]) -> int:
-        """Short times are as likely as long ones: 50 to 100 ms as 2 to 4 s."""
+        """A log-uniform duration: 50 to 100 ms is as likely as 2 to 4 s."""
         least, most = span_us
         return int(least * (most / least) ** self._random.random())
 
@@ -221,7 +221,7 @@ class Faults:
         return self._random.choice(list(self._world.nodes.values()))
 
     def _leader(self) -> SimulatedNode:
-        """One that claims to lead, if any does."""
+        """A node that claims to be the leader, if any."""
         leaders = [
             node
             for node in self._world.nodes.values()

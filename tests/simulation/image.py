@@ -1,4 +1,4 @@
-"""The state machine of the simulated nodes: a value for each key, and the commands that made it so, in their order."""
+"""The simulated nodes' state machine: a value for each key, and the ordered list of applied commands."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import NamedTuple
 REGISTER = "register-"
 END = "end-"
 SESSION_KEY = "live"
-"""Keys of this kind say of a node whether it is live."""
+"""Keys of this kind record whether a node is live."""
 
 
 class Command(NamedTuple):
-    """Set a key. The id is never used again, so that a command that is applied twice shows."""
+    """Set a key. Ids are never reused, so a command that is applied twice can be detected."""
 
     command_id: str
     key: str
@@ -34,7 +34,7 @@ class Command(NamedTuple):
 
     @property
     def token(self) -> str:
-        """Tells a registration from others of the same node."""
+        """Distinguishes registrations of the same node."""
         return self.value.removeprefix(REGISTER)
 
     @property
@@ -49,7 +49,7 @@ def decode_command(payload: bytes) -> Command:
 
 
 class Image:
-    """What applying entries up to ``applied_index`` has made."""
+    """The result of applying the entries up to ``applied_index``."""
 
     def __init__(self) -> None:
         self.applied_index = 0
@@ -60,7 +60,7 @@ class Image:
         """The incarnation of each node that is live, with its registration's token."""
 
     def apply(self, index: int, command: Command | None) -> None:
-        """Take the next entry; None for one that is the group's own affair."""
+        """Apply the next entry. None stands for an entry that is internal to Raft."""
         assert index == self.applied_index + 1, "entries are applied one after the other"
         self.applied_index = index
         if command is not None:
@@ -82,6 +82,6 @@ class Image:
         return json.dumps([self.applied_index, self.values, self.commands, self.live], sort_keys=True).encode()
 
     def restore(self, data: bytes) -> None:
-        """Become the image that these bytes stand for."""
+        """Replace the image with the one in these bytes."""
         self.applied_index, self.values, self.commands, live = json.loads(data)
         self.live = {node_id: (incarnation, token) for node_id, (incarnation, token) in live.items()}

@@ -1,4 +1,4 @@
-"""A network that loses, doubles, delays and reorders packets, and that can be cut, each direction by itself."""
+"""A network that loses, duplicates, delays and reorders packets. Each direction of a link can be cut separately."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 from simulation.events import EventQueue
 
 MAX_PACKETS_UNDER_WAY = 20_000
-"""What one world may have under way at a time: more means that something sends without end."""
+"""The limit on packets in flight. Exceeding it means that something is sending in a loop."""
 
 
 STORM_LATE_US = (20_000, 2_000_000)
 
 
 class Packet(NamedTuple):
-    """What goes from node to node. ``channel`` names the core that it belongs to; only that one knows the body."""
+    """A message between nodes. ``channel`` names its core, and only that core understands the body."""
 
     source: int
     target: int
@@ -33,23 +33,23 @@ class Weather:
     lost: float
     doubled: float
     late: float
-    """The chance of a packet that arrives long after those sent behind it."""
+    """The probability that a packet arrives long after later ones."""
     delay_us: tuple[int, int]
     late_us: tuple[int, int]
 
     def worse(self) -> Weather:
-        """The same in a storm: a good part of all packets meets with something."""
+        """The same network in a storm, where faults hit a large share of the packets."""
         return replace(
             self, lost=self.lost + 0.2, doubled=self.doubled + 0.3, late=self.late + 0.3, late_us=STORM_LATE_US
         )
 
 
 CALM = Weather(lost=0.0, doubled=0.0, late=0.0, delay_us=(200, 2_000), late_us=(0, 0))
-"""A local network on which all is well."""
+"""A healthy local network."""
 
 
 class Network:
-    """Brings packets to ``deliver``, or doesn't. Every decision is drawn from ``random``."""
+    """Passes packets to ``deliver``, unreliably. Every decision is drawn from ``random``."""
 
     def __init__(self, events: EventQueue, random: Random, deliver: Callable[[Packet], None]) -> None:
         self.weather = CALM
@@ -64,7 +64,7 @@ class Network:
         self._mended_us = -1
 
     def send(self, packet: Packet) -> None:
-        """Take a packet at its source."""
+        """Accept a packet from its sender."""
         weather, draw = self.weather, self._random.random
         if weather.lost and draw() < weather.lost:
             self.lost += 1
@@ -79,17 +79,17 @@ class Network:
             self._events.after(self._delay_us(weather), partial(self._arrive, packet, self._events.now_us))
 
     def cut(self, source: int, target: int) -> None:
-        """From now on nothing gets from ``source`` to ``target``; the way back is another matter."""
+        """Block traffic from ``source`` to ``target``. The other direction is unaffected."""
         self._cuts.add((source, target))
 
     def mend(self) -> None:
-        """From now on all is well; what was under way is gone with the connections that it was on."""
+        """Stop injecting faults. Packets in flight are lost along with their connections."""
         self.weather = CALM
         self._mended_us = self._events.now_us
         self.heal()
 
     def heal(self) -> None:
-        """Mend all cuts."""
+        """Restore all cut links."""
         self._cuts.clear()
 
     def _delay_us(self, weather: Weather) -> int:

@@ -1,7 +1,7 @@
-"""A simulated machine: a clock, a disk, and a bundle of cores that share them and the network.
+"""A simulated machine: a clock, a disk, and several cores that share them and the network.
 
-Each core is driven by a part. Parts talk through packets with a channel of their own, so that further kinds of messages
-ride along; whatever happens to a node happens through `run`, and each part settles behind it.
+Each core is driven by a part. Each part has its own channel, so different kinds of messages can share the network.
+Every event on a node goes through `run`, and each part settles afterwards.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from simulation.trace import Trace
 TICK_US = 40 * US_PER_MS
 """Two or three ticks in each heartbeat's interval."""
 MAX_BACKLOG = 20_000
-"""What a stalled process finds when it goes on."""
+"""The maximum number of events that queue up for a stalled process."""
 
 
 class Part(Protocol):
@@ -29,17 +29,17 @@ class Part(Protocol):
     channel: str
 
     def receive(self, body: Any) -> None:
-        """A packet of this part's channel has come."""
+        """Handle a packet on this part's channel."""
 
     def tick(self) -> None:
-        """Time has gone on."""
+        """Handle a clock tick."""
 
     def settle(self) -> None:
-        """Something has happened: carry out what the core wants now."""
+        """Carry out the core's pending work after an event."""
 
 
 class SimulatedNode:
-    """One node through all its starts. ``make_parts`` builds its cores from what the disk holds."""
+    """One node across restarts. ``make_parts`` builds its cores from what the disk holds."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class SimulatedNode:
         self._backlog: list[Action] = []
 
     def start(self) -> None:
-        """The machine comes up, with what its disk holds and a clock that knows nothing of the last one."""
+        """Boot the machine from its disk, with a new clock."""
         assert not self.is_up, "a node runs once"
         self.starts += 1
         self.is_up = True
@@ -79,7 +79,7 @@ class SimulatedNode:
         self._plan_tick()
 
     def crash(self) -> None:
-        """The power fails: memory is gone, and the disk keeps of its unsynced writes what it will."""
+        """Cut the power. Memory is lost, and the disk keeps a random part of its unsynced writes."""
         assert self.is_up, "only what runs can crash"
         self.note("crashes")
         self.is_up = self.is_stalled = False
@@ -88,7 +88,7 @@ class SimulatedNode:
         self.disk.crash()
 
     def stall(self, for_us: int) -> None:
-        """The process gets no time for a while; what comes meanwhile waits, and then comes before the next tick."""
+        """Freeze the process for a while. Events queue up, and are delivered before the next tick."""
         if not self.is_up or self.is_stalled:
             return
         self.note(f"stalls for {for_us // US_PER_MS} ms")
@@ -102,18 +102,18 @@ class SimulatedNode:
         self._events.after(for_us, end)
 
     def go_on(self) -> None:
-        """The process gets time again, if it got none."""
+        """Resume the process if it is stalled."""
         if not self.is_stalled:
             return
         self.note(f"goes on with {len(self._backlog)} that waited")
         self.is_stalled = False
         backlog, self._backlog = self._backlog, []
-        for action in backlog:  # all in one turn, as a driver takes what has gathered in its inbox
+        for action in backlog:  # all in one turn, as a driver drains its inbox
             action()
         self._settle()
 
     def run(self, action: Action) -> None:
-        """Have something happen to the node; a node that is down doesn't notice."""
+        """Run an action on the node, unless it is down."""
         if not self.is_up:
             return
         if self.is_stalled:
@@ -124,11 +124,11 @@ class SimulatedNode:
         self._settle()
 
     def after(self, delay_us: int, action: Action) -> None:
-        """Have something happen later, if the node lives until then without a crash between."""
+        """Run an action later, unless the node crashes first."""
         self._events.after(delay_us, self.in_this_life(action))
 
     def in_this_life(self, action: Action) -> Action:
-        """The action as it does nothing once the node has crashed."""
+        """Wrap an action so that it does nothing once the node has crashed."""
         start = self.starts
 
         def run_if_alive() -> None:
@@ -142,7 +142,7 @@ class SimulatedNode:
         self._network.send(Packet(self.node_id, target, channel, body))
 
     def receive(self, packet: Packet) -> None:
-        """A packet has come for one of the parts."""
+        """Deliver a packet to its part."""
         for part in self.parts:
             if part.channel == packet.channel:
                 self.run(partial(part.receive, packet.body))

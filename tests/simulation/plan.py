@@ -1,4 +1,4 @@
-"""What a seed stands for: how large the group is, how long the turmoil lasts, and how bad it gets."""
+"""The parameters that a seed determines: the group's size, and the length and severity of the turmoil."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from simulation.events import US_PER_MS, US_PER_S
 from simulation.network import Weather
 
 FOUNDERS = (3, 3, 3, 3, 5, 5, 4, 2, 1)
-"""How many voters a group begins with, each as often as it stands here."""
+"""The initial number of voters. Repeated values are more likely."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,11 +25,11 @@ class Plan:
     fault_gap_us: int
     """The mean time between two faults."""
     change_gap_us: int
-    """The mean time between two wishes of the administrator."""
+    """The mean time between the administrator's requests."""
     harshness: float
-    """How likely it is that a packet is lost, a sync fails, or a machine fails in a bad moment."""
+    """How likely it is that a packet is lost, a sync fails, or a machine fails at a bad moment."""
     message_bytes: int
-    """Entries of one message: one alone, a dozen, or all."""
+    """The size limit of a message: enough for one entry, a dozen, or all."""
     weather: Weather
     wear: Wear
 

@@ -1,8 +1,8 @@
-"""The real Raft core of a node behind a driver that does what any driver must, in the same order.
+"""A node's real Raft core, with a driver that takes the same steps in the same order as a real one.
 
-Messages that need no sync go out at once; hard state, snapshot and entries are synced, all that has gathered together;
-only then the core is told and the other messages go out. Committed entries are applied in order and answer those who
-wait for them.
+Messages that need no sync are sent immediately. The pending hard state, snapshot and entries are synced together. Only
+then is the core notified and the other messages sent. Committed entries are applied in order, and their callers get a
+response.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ KEPT_ENTRIES = 12
 MAX_WAITING = 1_000
 """Proposals that wait for a sync to end: clients have one at a time."""
 RETRY_US = 50 * US_PER_MS
-"""How long a driver waits after a failed sync before it writes the same anew."""
+"""How long a driver waits after a failed sync before it retries the write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class ReadAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Certainly nothing has happened; ``leader`` is whom to ask, NOBODY if that isn't known."""
+    """The request definitely had no effect. ``leader`` is the node to ask, or NOBODY if unknown."""
 
     leader: int = NOBODY
 
@@ -64,7 +64,7 @@ Answer = Callable[[Any], None]
 
 
 class Observer(Protocol):
-    """What looks on, and raises Violation where something is wrong."""
+    """Watches the members, and raises Violation if something is wrong."""
 
     def started(self, member: RaftMember) -> None:
         """A member has been built from its disk."""
@@ -73,7 +73,7 @@ class Observer(Protocol):
         """The core has handed out work."""
 
     def forgot(self, member: RaftMember) -> None:
-        """A member that is alone has forgotten what its disk refused."""
+        """A single member has dropped the entries that its disk failed to write."""
 
     def sending(self, member: RaftMember, message: Message) -> None:
         """A message goes out now."""
@@ -88,7 +88,7 @@ class Observer(Protocol):
         """A snapshot of the image was taken."""
 
     def settled(self, member: RaftMember) -> None:
-        """Whatever has happened is carried out."""
+        """The member has finished handling an event."""
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ class _Proposal:
 
 
 class RaftMember:
-    """One start of a node's Raft core: it ends with the crash."""
+    """A node's Raft core, from one start until the next crash."""
 
     channel = CHANNEL
     image_type: type[Image] = Image
@@ -131,23 +131,23 @@ class RaftMember:
         observer.started(self)
 
     def propose(self, command: Command, answer: Answer) -> None:
-        """Have a command taken into the log: answers Acknowledged, Refused, or never."""
+        """Propose a command. The answer is Acknowledged or Refused, or never comes."""
         assert len(self._waiting) < MAX_WAITING, "clients ask without end"
         self._waiting.append((command, answer))
 
     def change_members(self, change: Change, answer: Answer) -> None:
-        """Have the members changed: answers as `propose`."""
+        """Propose a membership change. Answers like `propose`."""
         self._take(lambda: self.core.change_members(change), answer)
 
     def transfer_leadership(self, target: int, answer: Answer) -> None:
-        """Have another node lead: answers only a refusal."""
+        """Transfer the leadership to another node. Only a refusal is answered."""
         try:
             self.core.transfer_leadership(target, self._now_s())
         except (NotLeader, ChangeRefused) as error:
             answer(Refused(getattr(error, "leader", NOBODY)))
 
     def read(self, key: str, answer: Answer) -> None:
-        """Read what has been acknowledged: answers ReadAnswer, Refused, or never."""
+        """Read the acknowledged state. The answer is ReadAnswer or Refused, or never comes."""
         self._read_count += 1
         try:
             self.core.read_index(self._read_count)
@@ -168,12 +168,12 @@ class RaftMember:
         self._proposals[index] = _Proposal(term, answer)
 
     def receive(self, body: Message) -> None:
-        """A message of another core has come."""
+        """Handle a message from another core."""
         self.node.note(f"gets {describe(body)}")
         self.core.step(body, self._now_s())
 
     def tick(self) -> None:
-        """Time has gone on."""
+        """Handle a clock tick."""
         self.core.tick(self._now_s())
 
     def settle(self) -> None:
@@ -198,7 +198,7 @@ class RaftMember:
             self.node.send(message.to, CHANNEL, message)
 
     def _take_proposals(self) -> None:
-        """Those that have gathered while a sync ran go together into the next."""
+        """Proposals that arrived during one sync share the next."""
         if self._writing is not None:
             return
         waiting, self._waiting = self._waiting, []
@@ -206,7 +206,7 @@ class RaftMember:
             self._take(partial(self.core.propose, command.encode()), answer)
 
     def _begin_writing(self) -> None:
-        """One round at a time; what gathers meanwhile shares the next."""
+        """Write one round at a time. Work that arrives meanwhile shares the next round."""
         if self._writing is not None or not self._queue or self._is_waiting_for_disk:
             return
         gathered = self._queue.take()
@@ -230,7 +230,7 @@ class RaftMember:
         self._send(written.messages)
 
     def _disk_refused(self, gathered: Gathered) -> None:
-        """The same is written anew in a while; a node that is alone forgets it, and tells nobody what became of it."""
+        """Retry the write later. A single node drops the entries instead, and leaves their outcome unknown."""
         self.node.note("couldn't sync")
         if self._is_alone() and gathered.hard_state is None:
             self.core.forget_unsynced()
@@ -293,7 +293,7 @@ class RaftMember:
                 answer(ReadAnswer(applied_index, self.image.values.get(key)))
 
     def _begin_snapshot(self) -> None:
-        """Beside the log's rounds, as a thread of its own would."""
+        """Write a snapshot in parallel with the log, as a separate thread would."""
         index = self.image.applied_index
         if self._is_taking_snapshot or index < self.core.snapshot.last_index + SNAPSHOT_EVERY_ENTRIES:
             return
@@ -303,7 +303,7 @@ class RaftMember:
         self._save_snapshot(snapshot)
 
     def take_snapshot(self, index: int) -> Snapshot:
-        """The image as it is, which stands for all entries up to ``index``."""
+        """A snapshot of the current image, covering all entries up to ``index``."""
         term = self.core.log.term_at(index)
         assert term is not None, "the last applied entry is in the log"
         return Snapshot(index, term, self.image.dump(), self.core.encoded_members_at(index))
@@ -329,15 +329,15 @@ class RaftMember:
 
 
 def _ignore_command(index: int, command: Command) -> None:
-    """Nobody follows the image."""
+    """The default callback, which does nothing."""
 
 
 def _ignore_image(image: Image) -> None:
-    """Nobody follows the image."""
+    """The default callback, which does nothing."""
 
 
 def _steps(gathered: Gathered) -> list[Step]:
-    """What these have to be persisted, in the order in which it must be: no entry is of a later term than is known."""
+    """The steps to persist, ordered so that no stored entry has a later term than the stored hard state."""
     steps: list[Step] = []
     if gathered.hard_state is not None:
         steps.append(HardStateStep(gathered.hard_state))

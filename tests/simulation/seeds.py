@@ -1,4 +1,4 @@
-"""Running seeds, one or many, and saying how to run one again."""
+"""Runs one seed or many, and says how to replay one."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ BATCH_SEEDS = 25
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A seed in which something happened that mustn't: which check says so, or the kind of error that was raised."""
+    """A failed seed, with the check that failed or the type of the exception."""
 
     seed: int
     check: str
@@ -32,14 +32,14 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How some seeds went."""
+    """The results of several seeds."""
 
     statistics: Statistics
     failures: tuple[Failure, ...]
 
 
 def replay_command(seed: int, world: type[World] = World, minutes: int | None = None) -> str:
-    """What shows a seed's story, from the root of a clone."""
+    """The command that prints a seed's trace, run from the root of the repository."""
     length = "" if minutes is None else f" --minutes {minutes}"
     return f"PYTHONPATH=tests python -m simulation{world.option}{length} --seed {seed} --trace"
 
@@ -52,7 +52,7 @@ def run_seed(
     world: type[World] = World,
     minutes: int | None = None,
 ) -> Outcome:
-    """Run one world. Whatever it raises is a failure of the seed: the core's own assertions count as much."""
+    """Run one world. Any exception fails the seed, including the core's own assertions."""
     try:
         return Outcome(world(seed, build=build, minutes=minutes, show=show).run(), ())
     except Violation as violation:
@@ -74,7 +74,7 @@ def run_seeds(seeds: Iterable[int], world: type[World] = World, minutes: int | N
 
 
 def run_in_processes(seeds: range, processes: int, world: type[World], minutes: int | None) -> Iterator[Outcome]:
-    """Run many seeds; gives the outcome of a batch at a time, in the seeds' order. Stops early where it is closed."""
+    """Run many seeds, and yield each batch's outcome in seed order. Closing the generator stops the run."""
     size = BATCH_SEEDS if minutes is None else 1
     batches = [seeds[start : start + size] for start in range(0, len(seeds), size)]
     pool = ProcessPoolExecutor(processes)
@@ -85,7 +85,7 @@ def run_in_processes(seeds: range, processes: int, world: type[World], minutes: 
 
 
 def first_caught(seeds: Iterable[int], build: Build, world: type[World] = World) -> Failure | None:
-    """The first failure among some seeds of worlds that are built so."""
+    """The first failure among these seeds, with nodes of the given build."""
     for seed in seeds:
         failures = run_seed(seed, build=build, world=world).failures
         if failures:

@@ -1,4 +1,4 @@
-"""What must hold of partitions whose segments travel, and of the records in them."""
+"""The invariants of partitions with travelling segments, and of their records."""
 
 from __future__ import annotations
 
@@ -35,26 +35,26 @@ FileOf = Callable[[int, int, int], "SegmentFile"]
 class SegmentChecks:
     """Sees each committed command, each append, and each record that is read.
 
-    The product catches many exceptions and goes on. So what is wrong is kept here, and raised when the node settles.
+    The broker's code catches many exceptions, so violations are stored here and raised when the node settles.
     """
 
     def __init__(self, file_of: FileOf) -> None:
         self.found: Violation | None = None
         self.image = ClusterImage()
-        """What the committed commands have made, by the real rules, before any node knows."""
+        """The real image of all committed commands, updated before any node applies them."""
         self.rollovers = self.moves = self.handed_over = 0
         self.acknowledged: dict[tuple[int, str, int], int] = {}
         """The offset by partition, producer and number."""
         self._file_of = file_of
         self._sealed: dict[tuple[int, int], SealedSegment] = {}
         self._checked: dict[tuple[int, int], tuple[SealedSegment, ...]] = {}
-        """Chains that were as recorded, by node and partition."""
+        """The chains that have been verified, by node and partition."""
         self._given_up: set[int] = set()
         self._arrivals: dict[tuple[int, str, int], int] = {}
-        """In which order records came to each node, by node, producer and number."""
+        """The order in which records reached each node, by node, producer and number."""
         self._numbers = count()
         self._leaders: dict[tuple[int, int], int] = {}
-        """Who has appended, by partition and epoch."""
+        """The node that appended, by partition and epoch."""
 
     def raise_found(self) -> None:
         """Raise the first violation, if there is one."""
@@ -109,7 +109,7 @@ class SegmentChecks:
             self._checked[node_id, index] = sealed
 
     def settled(self, node_id: int, partitions: Iterable[SimulatedPartition]) -> None:
-        """Whoever would take a record now is the one who may."""
+        """Any node that would accept a record now must be entitled to."""
         for partition in partitions:
             if partition.is_open and partition.store.lease.is_valid:
                 self._hold(node_id not in self._given_up, LEASE, f"node {node_id} would append to {partition}")
@@ -134,13 +134,13 @@ class SegmentChecks:
         )
 
     def arrived(self, node_id: int, record: tuple[str, int]) -> None:
-        """A record has come to a node, from its producer or from another node."""
+        """A record has reached a node, from its producer or from another node."""
         self._arrivals[node_id, *record] = next(self._numbers)
 
     def took_over(self, source: int, node_id: int, records: Iterable[tuple[str, int]]) -> None:
-        """What waited at ``source`` has come to a node, in the order in which it had come to ``source``.
+        """Records that ``source`` hands over must arrive in the order in which ``source`` received them.
 
-        A producer that sends records again is left out: they may have come to ``source`` more than once.
+        Producers that retry are skipped, because their records may have reached ``source`` more than once.
         """
         last = -1
         for record in records:
@@ -152,7 +152,7 @@ class SegmentChecks:
             self.arrived(node_id, record)
 
     def check_end(self, places: Mapping[tuple[int, str, int], int]) -> None:
-        """Readers have got to the end: ``places`` are the offsets at which they have found the records."""
+        """The final check, after the readers finish. ``places`` has the offsets at which they found the records."""
         for record, offset in self.acknowledged.items():
             self._hold(
                 places.get(record) == offset,

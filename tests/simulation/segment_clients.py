@@ -1,4 +1,4 @@
-"""Producers and consumers of partitions whose segments travel. They reach every node, also one that is cut off."""
+"""Producers and consumers of partitions whose segments travel. They reach every node, even one that is cut off."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.records.header import HEADER_BYTES, pack_header, parse_header
 
 ASK_US = (100, 3_000)
-"""How long a request takes to the node, and an answer back."""
+"""The one-way latency between a client and a node."""
 LOST_ANSWERS = 0.05
 PATIENCE_US = 1_500 * US_PER_MS
-"""After so long an answer is no longer waited for."""
+"""The request timeout."""
 RETRY_US = 50 * US_PER_MS
 IN_FLIGHT = 4
 MAGIC = 2
@@ -40,7 +40,7 @@ class Cluster(Protocol):
 
 
 class Connection:
-    """To whoever leads a partition. What is sent arrives in its order."""
+    """A connection to a partition's leader. Requests arrive in order."""
 
     def __init__(self, cluster: Cluster, index: int, random: Random) -> None:
         self.cluster = cluster
@@ -50,7 +50,7 @@ class Connection:
         self._last_us = 0
 
     def ask(self, question: Callable[[SegmentMember, Callable[[Any], None]], None], answer: Any) -> None:
-        """Put a question to the node; the answer may get lost."""
+        """Send a request to the node. The response may be lost."""
         events, target = self.cluster.events, self._target
         self._last_us = max(self._last_us, events.now_us + self.random.randint(*ASK_US))
 
@@ -66,7 +66,7 @@ class Connection:
         events.at(self._last_us, arrive)
 
     def look_elsewhere(self) -> None:
-        """Go to the leader that some node names, or to that node."""
+        """Switch to the leader that some node names, or else to that node."""
         node_id = self.random.choice(list(self.cluster.nodes))
         member = self.cluster.segments(node_id)
         leader = NOBODY if member is None else member.leader_of(self.index)
@@ -74,11 +74,11 @@ class Connection:
 
 
 class Producer:
-    """Sends numbered records, a few at a time. One with an id sends again what isn't acknowledged, in its order."""
+    """Sends numbered records, a few at a time. With a producer id, it resends unacknowledged records in order."""
 
     def __init__(self, connection: Connection, producer_id: int, think_us: int) -> None:
         self.waiting: dict[int, bytes] = {}
-        """Batches by number that aren't acknowledged."""
+        """The unacknowledged batches, by number."""
         self._connection = connection
         self._id = producer_id
         self._sender = producer_id + 2
@@ -148,7 +148,7 @@ class Producer:
 
 
 class Consumer:
-    """Reads a partition from its beginning on."""
+    """Reads a partition from the beginning."""
 
     def __init__(self, connection: Connection) -> None:
         self.next_offset = 0
@@ -185,7 +185,7 @@ class Consumer:
             producer, number = record_in(records[position : position + header.size_bytes])
             position += header.size_bytes
             last = self._last.get(producer, -1)
-            # a plain producer sends nothing again, and may go on elsewhere while some of its records still wait
+            # a plain producer never retries, and may switch nodes while some of its records are still waiting
             is_next = (
                 number == last + 1
                 if header.producer_id >= 0

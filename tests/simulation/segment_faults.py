@@ -1,4 +1,4 @@
-"""Nodes with a fault each in how their segments travel: the simulator must see every one."""
+"""Nodes with one deliberate bug each in how segments travel. The simulator must catch all of them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LATE_S = 0.01
 
 
 class CountsBeforeStopping(SimulatedPartition):
-    """Takes records for a moment after it has counted them."""
+    """Keeps accepting records for a moment after it has counted them."""
 
     def roll_over(self) -> None:
         if not self.is_rolling:
@@ -33,14 +33,14 @@ class CountsBeforeStopping(SimulatedPartition):
 
 
 class LeaseWithoutEnd(SegmentMember):
-    """Goes on as long as the process does, whatever the controller says."""
+    """Keeps its lease as long as the process runs, whatever the controller says."""
 
     def lasts_until(self) -> float:
         return ENDLESS
 
 
 class StaysOpen(SimulatedStore):
-    """Opens a segment again that another node has taken over."""
+    """Reopens a segment that another node has taken over."""
 
     def release(self, topic_id: bytes, index: int) -> None:
         partition = self.partitions[index]
@@ -50,14 +50,14 @@ class StaysOpen(SimulatedStore):
 
 
 class HandsOverTheLastFirst(HandOvers):
-    """Takes what waits from the wrong end."""
+    """Hands over waiting batches in reverse order."""
 
     def begin(self, partition: Any, leader: int, applied_index: int, waiting: list[Any]) -> None:
         super().begin(partition, leader, applied_index, waiting[::-1])
 
 
 class SameEpoch(ImageWithSegments):
-    """Leaves the epoch as it is when another node leads."""
+    """Doesn't increment the epoch when the leader changes."""
 
     def change(self, index: int, command: Any) -> Any:
         outcome = super().change(index, command)
@@ -73,7 +73,7 @@ class MemberWithSameEpoch(MemberWithSegments):
 
 
 class ForgetsProducers(SimulatedStore):
-    """Takes over a segment without what the last leader knew of producers."""
+    """Takes over a segment without the previous leader's producer state."""
 
     async def take_offer(
         self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
@@ -84,7 +84,7 @@ class ForgetsProducers(SimulatedStore):
 def member_with(
     store: type[SimulatedStore] = SimulatedStore, hand_overs: type[HandOvers] = HandOvers
 ) -> type[SegmentMember]:
-    """Partitions that are made of these."""
+    """A member built from the given parts."""
 
     class Member(SegmentMember):
         store_type = store

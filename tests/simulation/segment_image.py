@@ -22,7 +22,7 @@ class ImageWithSegments(Image):
         super().__init__()
         self.cluster = ClusterImage()
         self.outcome: Any = None
-        """What applying the last command gave, or the KafkaError that refused it."""
+        """The result of the last command, or the KafkaError that refused it."""
 
     def apply(self, index: int, command: Command | None) -> None:
         super().apply(index, command)
@@ -47,7 +47,7 @@ class ImageWithSegments(Image):
 
 
 def cluster_command(command: Command) -> Any:
-    """What a command changes in the cluster image; None: nothing."""
+    """The change that a command makes to the cluster image, or None."""
     if command.key == CLUSTER_KEY:
         return decode_command(bytes.fromhex(command.value.partition(":")[2]))
     if command.session_of is None:
@@ -58,10 +58,10 @@ def cluster_command(command: Command) -> Any:
 
 
 def as_command(command_id: str, wish: str, change: str) -> Command:
-    """The simulator's command that makes an encoded change in the cluster image; ``wish`` names who asked for it."""
+    """Wrap an encoded cluster image change in a simulator command. ``wish`` identifies the request."""
     return Command(command_id, CLUSTER_KEY, f"{wish}:{change}")
 
 
 def wish_of(command: Command) -> str:
-    """Who asked for it."""
+    """The request that a command came from."""
     return command.value.partition(":")[0]

@@ -1,7 +1,7 @@
-"""The broker's own parts for partitions, as they are, on a simulated node.
+"""The broker's real partition code, running on a simulated node.
 
-They decide when a segment moves and where to, hand over what waits, and follow the cluster image. Simulated are the
-files under them and the connections between nodes.
+It decides when and where a segment moves, hands over waiting batches, and follows the cluster image. The files and the
+connections between nodes are simulated.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Question(NamedTuple):
 
     source: int
     number: tuple[int, int]
-    """The start of the node that asks, and which of its questions this is."""
+    """Identifies the sender's run, and the request within that run."""
     request: Any
 
 
@@ -71,14 +71,14 @@ class Reply(NamedTuple):
 
 
 class Wish(NamedTuple):
-    """A command that the leader of the metadata log is to propose. It may come twice."""
+    """A command for the leader of the metadata log to propose. It may arrive twice."""
 
     name: str
     change: str
 
 
 class SegmentMember:
-    """One start of a node's partitions."""
+    """A node's partitions, from one start until the next crash."""
 
     channel = CHANNEL
     store_type: type[SimulatedStore] = SimulatedStore
@@ -97,14 +97,14 @@ class SegmentMember:
         self.store = self.store_type(node, self.loop, self.lease, events, checks)
         self._raft, self._sessions, self._checks = raft, sessions, checks
         self._is_serving = False
-        """Like the product, a node serves once it has registered: then it knows all that happened before."""
+        """Like a real node, it only serves after it has registered, because then its metadata is up to date."""
         self._max_entries = max_entries
-        """Of a segment, for the topic that this node makes if it is the first controller."""
+        """The segment size of the topic that this node creates if it is the first controller."""
         self._count = 0
         self._answers: dict[tuple[int, int], asyncio.Future[Any]] = {}
         self._proposed: dict[str, asyncio.Future[Any]] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
-        """Who waits until an entry has been applied."""
+        """The callers that are waiting for an entry to be applied."""
         self._create_s = 0.0
         parts: Any = SimpleNamespace(propose=self.propose, count_rollover=lambda reason: None)
         store: Any = self.store
@@ -121,7 +121,7 @@ class SegmentMember:
         self._follow_session()
 
     def receive(self, body: Question | Reply | Wish) -> None:
-        """Another node asks, answers, or has a command for the leader of the metadata log."""
+        """Handle another node's request, response or forwarded command."""
         match body:
             case Wish(name, change):
                 self._raft.propose(as_command(self._next_name(), name, change), lambda _: None)
@@ -131,13 +131,13 @@ class SegmentMember:
                     with self.loop.running():
                         answer.set_result(response)
             case Question(source, number, request):
-                # connections don't double what is sent on them
+                # real connections don't duplicate messages
                 if self._is_serving and (source, number) not in self.node.requests_taken:
                     self.node.requests_taken.add((source, number))
                     self.loop.create_task(self._respond(source, number, request))
 
     def tick(self) -> None:
-        """Seal what is full, as the product's monitor does; have the topic made."""
+        """Seal full segments, as the broker's monitor does, and create the topic if needed."""
         with self.loop.running():
             for each in list(self.store.partitions.values()):
                 if each.is_due:
@@ -168,7 +168,7 @@ class SegmentMember:
         return NOBODY if topic is None else topic.partitions[index].open.leader
 
     def produce(self, index: int, batch: bytes, sender: int, answer: Answer) -> None:
-        """Append a batch, or have the next leader do it: answers its offset, or the KafkaError."""
+        """Append a batch, or hand it to the next leader. Answers with its offset or a KafkaError."""
         self._checks.arrived(self.node.node_id, record_in(batch))
         with self.loop.running():
             try:
@@ -192,7 +192,7 @@ class SegmentMember:
         return self.led.successor(TOPIC, index)
 
     def read(self, index: int, offset: int, answer: Answer) -> None:
-        """Read on from an offset: answers batches and the next offset, or the KafkaError."""
+        """Read from an offset. Answers with the batches and the next offset, or a KafkaError."""
         if self._is_serving:
             self.loop.create_task(self._read(index, offset, answer))
 
@@ -229,7 +229,7 @@ class SegmentMember:
             answer(error)
 
     async def ask(self, node_id: int, request: Any, timeout_ms: int) -> Any:
-        """Have another node answer. Raises AnswerTimedOut."""
+        """Send a request to another node. Raises AnswerTimedOut."""
         self._count += 1
         number = (self.node.starts, self._count)
         answer = self._answers[number] = self.loop.create_future()
@@ -240,7 +240,7 @@ class SegmentMember:
             del self._answers[number]
 
     async def propose(self, change: Any) -> Any:
-        """Have the metadata log take a command. Raises the KafkaError that refuses it, or RequestTimedOut."""
+        """Propose a metadata command. Raises the KafkaError that refuses it, or RequestTimedOut."""
         name = self._next_name()
         outcome = self._proposed[name] = self.loop.create_future()
         self._forward(name, change)

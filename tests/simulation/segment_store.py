@@ -1,6 +1,6 @@
-"""The segments of a simulated node: in place of files, what is synced outlives a crash, and the rest may.
+"""A simulated node's segments, kept in memory. Synced data survives a crash, and the rest may.
 
-The product's append queue and its memory of producers work on them as on real ones.
+The broker's real append queue and producer state run on top of them.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from walrusmq.segments.partition import Appended, SegmentStopped
 READ_BATCHES = 20
 PLENTY = 1 << 40
 LENGTH_OVERHEAD = 12
-"""What stands before the bytes that a batch's length counts."""
+"""The leading bytes of a batch that its length field doesn't count."""
 
 
 class SegmentFile:
-    """The batches of a segment, each with one record, and what was known of producers before the first."""
+    """The batches of a segment, each with one record, and the producer state before the first."""
 
     __slots__ = ("batches", "producers", "synced")
 
@@ -44,7 +44,7 @@ class SegmentFile:
 
 
 class DiskWithSegments(Disk):
-    """Syncs segments as slowly as all else. Their syncs don't fail."""
+    """Segment syncs take as long as other syncs, but never fail."""
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -53,7 +53,7 @@ class DiskWithSegments(Disk):
         self._crashes = 0
 
     def sync(self, file: SegmentFile, done: Callable[[], None]) -> None:
-        """Make durable what the segment has now. A crash tells nobody."""
+        """Persist the segment's current content. After a crash, the callback isn't called."""
         count, crashes = len(file.batches), self._crashes
 
         def synced() -> None:
@@ -73,7 +73,7 @@ class DiskWithSegments(Disk):
 
 
 class SimulatedPartition:
-    """What the broker's parts need of a partition, on a simulated disk."""
+    """The partition interface that the broker's code needs, on a simulated disk."""
 
     def __init__(
         self, store: SimulatedStore, topic: str, topic_id: bytes, index: int, config: LogConfig,
@@ -100,7 +100,7 @@ class SimulatedPartition:
         return f"{self.topic}/{self.index}"
 
     def _recover(self) -> None:
-        """Know of producers what was known before the segment, and what its batches say."""
+        """Rebuild the producer state from the segment's initial state and its batches."""
         now_ms = self.store.now_ms()
         sealed, opened = self.chain.sealed, self.log.facts
         if is_taken_over(sealed, opened):
@@ -117,7 +117,7 @@ class SimulatedPartition:
 
     @property
     def high_watermark(self) -> int:
-        """Behind the last record that is synced."""
+        """The offset after the last synced record."""
         first_offset: int = self.log.facts.first_offset
         return first_offset + self.file.synced
 
@@ -127,7 +127,7 @@ class SimulatedPartition:
         return Appended(*self.append_fields(batch, now_ms, sender))
 
     def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
-        """As the product's: lease, producer, log."""
+        """Like a real partition: check the lease, check the producer, then write."""
         if not self.store.lease.is_valid:
             error = NotLeaderOrFollower(f"{self} has no lease")
             self.refuse(batch, error, now_ms)
@@ -180,11 +180,11 @@ class SimulatedPartition:
 
     @property
     def is_due(self) -> bool:
-        """Whether the open segment has enough."""
+        """Whether the open segment is full."""
         return self.is_open and len(self.file.batches) >= self.config.max_segment_entries
 
     def roll_over(self) -> None:
-        """Stop, wait until all is synced, and seal."""
+        """Stop appends, wait until everything is synced, and seal."""
         if self.is_rolling:
             return
         self.is_rolling = True
@@ -193,7 +193,7 @@ class SimulatedPartition:
             self.seal(self.count())
 
     def seal(self, counted: SealedSegment) -> None:
-        """Write down what is known of producers, and have the product record it."""
+        """Save the producer state, and let the broker's code record the seal."""
         if self.sealed is None:
             self.sealed = counted
             producers = encode_snapshot(self.producers.snapshot(self.store.now_ms()))
@@ -234,14 +234,14 @@ class SimulatedPartition:
         return NotLeaderOrFollower(f"{self} isn't led by this node any more")
 
     def check_leader_epoch(self, epoch: int) -> None:
-        """Clients here know of none."""
+        """Do nothing: simulated clients send no epoch."""
 
     def move_log_start(self, offset: int) -> None:
         """Nothing expires."""
 
 
 class SimulatedStore:
-    """What the broker's parts need of a node's store."""
+    """The store interface that the broker's code needs."""
 
     folder = ""
     partition: type[SimulatedPartition] = SimulatedPartition
@@ -257,11 +257,11 @@ class SimulatedStore:
         self.appends = AppendQueue(self.now_ms, self)  # type: ignore[arg-type]
 
     def now_ms(self) -> int:
-        """The time of day, which all nodes know."""
+        """The wall-clock time, which is the same on all nodes."""
         return self._events.now_us // 1_000
 
     def in_this_life(self, action: Callable[[], None]) -> Callable[[], None]:
-        """The action as it runs on the node's loop, unless the node has crashed."""
+        """Wrap an action so that it runs on the node's loop, unless the node has crashed."""
 
         def run() -> None:
             with self._loop.running():
@@ -270,7 +270,7 @@ class SimulatedStore:
         return self._node.in_this_life(run)
 
     def later(self, delay_s: float, action: Callable[[], None]) -> None:
-        """Run it on the node's loop in a while."""
+        """Run an action on the node's loop after a delay."""
         self._loop.call_later(delay_s, action)
 
     def is_slow(self) -> bool:
@@ -298,7 +298,7 @@ class SimulatedStore:
         return any(key[0] == index for key in self.disk.segments)
 
     def clear_strays(self, known: Any, deleted: Any) -> None:
-        """Topics stay."""
+        """Do nothing: topics are never deleted."""
 
     def drop_others(self, *segments: Any) -> None:
         """Nothing expires, and nothing moves once it is sealed."""
@@ -312,7 +312,7 @@ class SimulatedStore:
         return self.read(held.index, held.facts.id, held.facts.first_offset, offset)
 
     def read(self, index: int, segment_id: int, first_offset: int, offset: int) -> Stretch:
-        """Some synced batches of a segment that is here."""
+        """Read some synced batches from a local segment."""
         file = self.disk.segments[index, segment_id]
         begin = offset - first_offset
         batches = file.batches[begin : min(file.synced, begin + READ_BATCHES)]

@@ -28,7 +28,7 @@ ALL_ACKNOWLEDGED = "once all is calm every record is acknowledged"
 
 FOUNDERS = (3, 3, 4, 5)
 MAX_ENTRIES = (6, 12, 12, 400)
-"""Of a segment. Large ones stay where they are while their leader is cut off."""
+"""Segment sizes. Large ones stay where they are while their leader is cut off."""
 CALM_US = 20 * US_PER_S
 GIVEN_UP_US = 5 * US_PER_S
 """An election, and then a whole session and its margin."""
@@ -51,7 +51,7 @@ class SegmentBuild(Build):
 
 
 class SegmentWorld(World):
-    """The members of the group stay: each holds segments."""
+    """The membership never changes, because every member holds segments."""
 
     option = " --segments"
 
@@ -100,12 +100,12 @@ class SegmentWorld(World):
 
     def run(self) -> Statistics:
         """Turmoil, then calm. Raises Violation."""
-        # the product's append queue takes turns by the real time, which may not decide anything here
+        # the append queue yields based on real time, which must not affect the simulation
         with patch.object(append_queue, "perf_counter", new=lambda: 0.0):
             return super().run()
 
     def _prove_calm(self) -> None:
-        """All that was sent is stored, all that is full is sealed, and all that is stored is read."""
+        """Check that every record is stored and read, and every full segment is sealed."""
         self._wait_for(lambda: bool(self.segment_checks.image.topics), CONVERGENCE_US, SESSIONS_BEGIN)
         self._cut_off_who_leads()
         self._wait_for(self._are_all_live, CONVERGENCE_US, SESSIONS_BEGIN)
@@ -117,7 +117,7 @@ class SegmentWorld(World):
         self.segment_checks.check_end({place: at for each in self._consumers for place, at in each.places.items()})
 
     def _cut_off_who_leads(self) -> None:
-        """The leader of a partition is away until the others have given it up, and clients still reach it."""
+        """Cut off a partition's leader until it is declared dead. Clients can still reach it."""
         leader = self.segment_checks.image.partition(TOPIC_ID, 0).open.leader
         self.trace.note("world", f"cuts off node {leader}, which leads a partition")
         self._isolate(leader)
@@ -126,7 +126,7 @@ class SegmentWorld(World):
         self.trace.note("world", f"node {leader} is back")
 
     def _open_files(self) -> list[tuple[int, SegmentFile]]:
-        """Of each partition the first offset and the batches of its open segment."""
+        """The first offset and the batches of each partition's open segment."""
         files = []
         for _, index, partition in self.segment_checks.image.partitions():
             facts = partition.open
@@ -136,7 +136,7 @@ class SegmentWorld(World):
         return files
 
     def _open_records(self) -> list[bool]:
-        """Of each partition whether its open segment is full."""
+        """Whether each partition's open segment is full."""
         return [len(file.batches) >= self._max_entries for _, file in self._open_files()]
 
     def _ends(self) -> list[int]:

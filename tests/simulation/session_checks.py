@@ -1,4 +1,4 @@
-"""What must hold of sessions: a node that believes it is live hasn't been declared dead."""
+"""The session invariant: a node that believes it is live hasn't been declared dead."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ class SessionChecks:
 
     def __init__(self) -> None:
         self.ended: set[tuple[int, int]] = set()
-        """Nodes with incarnations that have been given up."""
+        """The node incarnations that have been declared dead."""
 
     def committed(self, entry: Entry, sessions: Iterable[SessionMember]) -> None:
-        """A node that is given up by a committed command must have given up itself before."""
+        """A node's session must have expired locally before a committed command declares it dead."""
         if entry.kind != KIND_COMMAND:
             return
         command = decode_command(entry.payload)
@@ -34,7 +34,7 @@ class SessionChecks:
             self.sessions_settled(member)
 
     def heartbeat_answered(self, member: SessionMember, heard_s: float) -> None:
-        """The rule by which a deposed controller lengthens no session."""
+        """Check the rule that stops a deposed controller from extending sessions."""
         if member.quorum_confirmed_s < heard_s:
             raise Violation(
                 HEARTBEAT_ROUND,
@@ -43,7 +43,7 @@ class SessionChecks:
             )
 
     def sessions_settled(self, member: SessionMember) -> None:
-        """Nobody who was given up takes itself for live."""
+        """A node that was declared dead must not believe that it is live."""
         incarnation = member.session.incarnation
         if (member.node_id, incarnation) in self.ended and member.is_valid():
             raise Violation(

@@ -1,6 +1,6 @@
-"""The real session cores of a node behind a driver: it registers, beats, and as the controller watches the others.
+"""A driver for a node's real session cores. It registers, sends heartbeats and, as controller, watches the others.
 
-What nodes say to each other here rides along with the Raft messages, on a channel of its own.
+Session messages share the network with Raft messages, on their own channel.
 """
 
 from __future__ import annotations
@@ -34,31 +34,31 @@ class Beat(NamedTuple):
 
 
 class BeatAnswer(NamedTuple):
-    """What became of it; one that isn't alive must register anew."""
+    """The response to a heartbeat. A node that isn't alive must register again."""
 
     beat: int
     is_taken: bool
 
 
 class Registration(NamedTuple):
-    """A node asks the leader to have it registered; the token tells this wish from others."""
+    """A node asks the leader to register it. The token identifies the request."""
 
     node_id: int
     token: str
 
 
 class SessionObserver(Protocol):
-    """What looks on, and raises Violation where something is wrong."""
+    """Watches the sessions, and raises Violation if something is wrong."""
 
     def heartbeat_answered(self, member: SessionMember, heard_s: float) -> None:
-        """A controller lengthens a session."""
+        """A controller extends a session."""
 
     def sessions_settled(self, member: SessionMember) -> None:
-        """Whatever has happened is carried out."""
+        """The member has finished handling an event."""
 
 
 class SessionMember:
-    """One start of a node's sessions: its own, and as the controller those of all."""
+    """A node's session state until its next crash: its own session and, as controller, everyone's."""
 
     channel = CHANNEL
 
@@ -67,7 +67,7 @@ class SessionMember:
         self.node_id = node.node_id
         self.session = NodeSession(LEASE_S)
         self.lapses = 0
-        """How often the session has run out before it was lengthened."""
+        """How often the session expired before it was extended."""
         self._raft = raft
         self._observer = observer
         self._watch = self.make_watch()
@@ -76,7 +76,7 @@ class SessionMember:
         self._beat_count = 0
         self._next_beat_s = 0.0
         self._registrations: dict[str, float] = {}
-        """When this start has asked to be registered, by the token that it gave."""
+        """The times of this run's registration requests, by token."""
         self._register_s = 0.0
         self._command_count = 0
         raft.on_applied = self._applied
@@ -88,7 +88,7 @@ class SessionMember:
         return SessionWatch(LEASE_S, MARGIN_S)
 
     def receive(self, body: Beat | BeatAnswer | Registration) -> None:
-        """Another node's session part has sent this."""
+        """Handle a message from another node's session part."""
         match body:
             case Beat():
                 self._heard(body)
@@ -98,7 +98,7 @@ class SessionMember:
                 self._raft.propose(self._command(node_id, REGISTER + token), lambda _: None)
 
     def tick(self) -> None:
-        """Beat, register, and watch over the others."""
+        """Send heartbeats, register, and watch the other nodes."""
         now_s = self._now_s()
         is_valid = self.session.is_valid(now_s)
         self.lapses += self._was_valid and not is_valid
@@ -113,7 +113,7 @@ class SessionMember:
             self._beat(leader, now_s)
 
     def settle(self) -> None:
-        """Follow who leads, answer what a round stands behind, and give up the dead."""
+        """Track the leader, answer the heartbeats that a round has confirmed, and declare silent nodes dead."""
         core, now_s = self._raft.core, self._now_s()
         if core.may_serve != self._watch.is_controlling:
             if core.may_serve:
@@ -134,11 +134,11 @@ class SessionMember:
 
     @property
     def quorum_confirmed_s(self) -> float:
-        """The same as the Raft core has it."""
+        """The same time, according to the Raft core."""
         return self._raft.core.quorum_confirmed_s
 
     def is_valid(self) -> bool:
-        """Whether the node takes itself for live."""
+        """Whether the node believes that it is live."""
         return self.session.is_valid(self._now_s())
 
     def _register(self, leader: int, now_s: float) -> None:
@@ -183,7 +183,7 @@ class SessionMember:
                 self.session.ended(command.ended_incarnation)
 
     def _restored(self, image: Image) -> None:
-        """The image is a later one as a whole."""
+        """A snapshot has replaced the whole image."""
         live = [(int(node_id), incarnation) for node_id, (incarnation, _) in image.live.items()]
         self._watch.restore(live, self._now_s())
         incarnation, token = image.live.get(str(self.node_id), (-1, ""))

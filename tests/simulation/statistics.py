@@ -1,4 +1,4 @@
-"""What a world has been through, in figures that add up over many."""
+"""Counts of what happened in a world, which can be summed over many worlds."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Statistics:
     """How often each kind of fault has been injected."""
 
     def add(self, other: Statistics) -> None:
-        """Add those of another world."""
+        """Add another world's counts."""
         for each in fields(self):
             if each.name != "faults":
                 setattr(self, each.name, getattr(self, each.name) + getattr(other, each.name))

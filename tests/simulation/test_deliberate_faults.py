@@ -1,4 +1,4 @@
-"""The simulator bites: each deliberate fault is caught within a few seeds, by a check that names what is wrong."""
+"""The simulator catches each deliberate fault within a few seeds, with a check that names what is wrong."""
 
 from __future__ import annotations
 
@@ -52,11 +52,11 @@ FAULTS = (
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=[fault.name for fault in FAULTS])
-def test_a_deliberate_fault_is_caught_by_the_check_that_names_it(fault: Fault) -> None:
+def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> None:
     failure = first_caught(range(fault.within_seeds), fault.build)
     assert failure is not None, f"{fault.name} went unseen in {fault.within_seeds} seeds"
     assert failure.check == fault.check, failure
-    # the same seed without the fault is all right: it is the fault that was seen
+    # the same seed passes without the fault, so the fault caused the failure
     assert not run_seed(failure.seed).failures
 
 

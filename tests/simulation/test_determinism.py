@@ -1,4 +1,4 @@
-"""A seed is a story: the same one each time, in each process, and told by the command that a failure names."""
+"""A seed gives the same trace every time and in every process, and a failure names the command that replays it."""
 
 from __future__ import annotations
 
@@ -22,31 +22,31 @@ for seed in sys.argv[1:]:
 
 
 def digest(seed: int) -> str:
-    """The hash of all that happens in a seed's world."""
+    """The hash of a seed's trace."""
     world = World(seed)
     world.run()
     return world.trace.digest()
 
 
 def digests_in_process(hash_seed: str) -> list[str]:
-    """The same, in a process of its own that hashes strings in its own way."""
+    """The digests from a separate process with the given string hash seed."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "tests"), "PYTHONHASHSEED": hash_seed}
     command = [sys.executable, "-c", PRINT_DIGESTS, *map(str, SEEDS)]
     return subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout.split()
 
 
-def test_the_same_seed_tells_the_same_story() -> None:
+def test_the_same_seed_gives_the_same_trace() -> None:
     assert [digest(seed) for seed in SEEDS] == [digest(seed) for seed in SEEDS]
     assert digest(SEEDS[0]) != digest(SEEDS[1])
 
 
-def test_the_story_does_not_hang_on_how_a_process_hashes() -> None:
+def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
     here = [digest(seed) for seed in SEEDS]
     assert digests_in_process("0") == here
     assert digests_in_process("4711") == here
 
 
-def test_showing_a_story_does_not_change_it() -> None:
+def test_printing_a_trace_does_not_change_it() -> None:
     lines: list[str] = []
     world = World(SEEDS[0], show=lines.append)
     world.run()
@@ -54,7 +54,7 @@ def test_showing_a_story_does_not_change_it() -> None:
     assert len(lines) > 1_000
 
 
-def test_a_failure_names_the_command_that_replays_it_and_that_command_works() -> None:
+def test_a_failure_includes_a_working_replay_command() -> None:
     failures = run_seed(SEEDS[0], build=Build(core=AcknowledgesBeforeSync)).failures
     assert replay_command(SEEDS[0]) in str(failures[0])
     command = replay_command(SEEDS[0]).replace("python", sys.executable)

@@ -1,4 +1,4 @@
-"""Whole clusters through turmoil and calm: what must hold holds at every step, for each of these seeds."""
+"""Whole clusters run through turmoil and calm. Every invariant must hold at every step, for each seed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Partitions whose segments travel, through turmoil and calm; and each deliberate fault is caught by its check."""
+"""Travelling segments run through turmoil and calm, and each deliberate fault is caught by its check."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from simulation.segment_world import SegmentBuild, SegmentWorld
 
 SEEDS = 12
 
-# what a node was about to begin when it crashed never runs
+# a crashed node leaves coroutines that never ran
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")]
 
 
@@ -49,7 +49,7 @@ FAULTS = (
 )
 
 
-def test_segments_travel_and_nothing_is_lost_doubled_or_out_of_order() -> None:
+def test_segments_travel_and_nothing_is_lost_duplicated_or_out_of_order() -> None:
     outcome = run_seeds(range(SEEDS), SegmentWorld)
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
     figures = outcome.statistics
@@ -58,14 +58,14 @@ def test_segments_travel_and_nothing_is_lost_doubled_or_out_of_order() -> None:
     assert figures.records_read > 100 * SEEDS
 
 
-def test_the_same_seed_tells_the_same_story() -> None:
+def test_the_same_seed_gives_the_same_trace() -> None:
     first, second = SegmentWorld(0), SegmentWorld(0)
     assert first.run() == second.run()
     assert first.trace.digest() == second.trace.digest()
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=[fault.name for fault in FAULTS])
-def test_a_deliberate_fault_is_caught_by_the_check_that_names_it(fault: Fault) -> None:
+def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> None:
     failure = first_caught(range(fault.within_seeds), fault.build, SegmentWorld)
     assert failure is not None, f"{fault.name} went unseen in {fault.within_seeds} seeds"
     assert failure.check == fault.check, failure

@@ -1,4 +1,4 @@
-"""What happened, line by line: folded into a hash for comparisons, kept only where a person will read it."""
+"""A line for each event. Lines are hashed for comparison, and only kept if someone will read them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from simulation.events import US_PER_S, EventQueue
 
 
 class Trace:
-    """The story of one world. Equal hashes mean equal stories."""
+    """The trace of one world. Equal hashes mean equal traces."""
 
     def __init__(self, events: EventQueue, show: Callable[[str], None] | None = None) -> None:
         self._events = events
@@ -17,7 +17,7 @@ class Trace:
         self._hash = hashlib.blake2b(digest_size=16)
 
     def note(self, who: str, what: str) -> None:
-        """Add a line: at this moment ``who`` did or met with ``what``."""
+        """Add a line that says ``what`` just happened at ``who``."""
         now_us = self._events.now_us
         line = f"{now_us // US_PER_S:4d}.{now_us % US_PER_S:06d}  {who:<8} {what}"
         self._hash.update(line.encode())

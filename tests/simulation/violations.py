@@ -1,4 +1,4 @@
-"""What a world raises when something happened that must never happen."""
+"""The exception that a world raises when an invariant is broken."""
 
 from __future__ import annotations
 

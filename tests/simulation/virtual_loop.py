@@ -1,4 +1,4 @@
-"""An asyncio event loop in virtual time, so that the product's own coroutines run on a simulated node as they are."""
+"""An asyncio event loop in virtual time, so that the broker's coroutines run unchanged on a simulated node."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from simulation.node import SimulatedNode
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
-    """One start of a node: what is under way when the node crashes never goes on."""
+    """The loop for one run of a node. Work in progress never resumes after a crash."""
 
     def __init__(self, node: SimulatedNode) -> None:
         self._node = node
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Have product code take this for the loop that it runs on."""
+        """Make this the running loop for the broker's code."""
         before = asyncio._get_running_loop()
         asyncio._set_running_loop(self)
         try:
@@ -49,7 +49,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return asyncio.Task(coro, loop=self, **how)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """What a callback raises ends the run. asyncio also complains of tasks that ended with their node: they may."""
+        """An exception in a callback ends the run. Reports about tasks that died with their node are ignored."""
         if "handle" in context:
             raise context["exception"]
 

@@ -1,7 +1,8 @@
 """A whole cluster in one thread: nodes, network, disks, clients and faults, all drawn from one seed.
 
-A run is turmoil, then calm. In turmoil only safety is asked for; in calm the group must elect a leader, take commands,
-bring all members to the same state, and keep its leader whatever happens to others.
+A run has two phases. During the turmoil, faults are injected and only safety is checked. During the calm, the group
+must elect a leader, accept commands, bring all members to the same state, and keep its leader whatever happens to
+others.
 """
 
 from __future__ import annotations
@@ -39,18 +40,18 @@ STEADY_DISKS = "a leader stays while disks stand still"
 STEPS_DOWN = "a leader that reaches no majority steps down"
 
 ELECTION_US = 1_200 * US_PER_MS
-"""The longest election time."""
+"""The maximum election timeout."""
 LIVENESS_US = 8 * ELECTION_US
-"""Within so long a leader is there and commands are acknowledged: an election or two, and what was stalled goes on."""
+"""The deadline for electing a leader and acknowledging commands: an election or two, plus time to resume."""
 CONVERGENCE_US = 10 * US_PER_S
 SETTLED_COMMANDS = 10
 """Commands that are acknowledged before the group counts as settled."""
 CUT_OFF_US = 2 * ELECTION_US
-"""Long enough for a node to begin some elections, did it not ask beforehand."""
+"""Long enough for a node without pre-vote to start several elections."""
 RETURN_US = ELECTION_US
-"""Long enough for one that comes back to disturb the others."""
+"""Long enough for a returning node to disrupt the others."""
 HELD_US = 3 * ELECTION_US
-"""For so long disks stand still: a leader would give up, and each session run out, if nobody were heard so long."""
+"""How long disks stall. If nodes were silent for this long, the leader would step down and all sessions expire."""
 HELD_DISK = Wear(sync_us=(2 * HELD_US, 2 * HELD_US), slow=0.0, slow_us=(0, 0), failing=0.0)
 STEP_US = 50 * US_PER_MS
 PIECE_BYTES = 700
@@ -59,7 +60,7 @@ PIECE_BYTES = 700
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """What the nodes are made of. Tests put deliberately faulty kinds here, to see them caught."""
+    """The classes that nodes are built from. Tests substitute faulty ones to check that they are caught."""
 
     core: type[RaftNode] = RaftNode
     member: type[RaftMember] = RaftMember
@@ -68,10 +69,10 @@ class Build:
 
 
 class World:
-    """One seed. `run` raises Violation where something happens that mustn't."""
+    """One seed. `run` raises Violation if an invariant is broken."""
 
     option = ""
-    """What the simulator's command is told to run such a world."""
+    """The command line option that selects this kind of world."""
 
     def __init__(
         self,
@@ -82,7 +83,7 @@ class World:
         minutes: int | None = None,
         show: Callable[[str], None] | None = None,
     ) -> None:
-        """``plan`` and ``minutes`` of turmoil in place of the seed's; ``show`` gets the trace line by line."""
+        """``plan`` and ``minutes`` of turmoil override the seed's values. ``show`` gets the trace line by line."""
         self.seed = seed
         self.events = EventQueue()
         self.trace = Trace(self.events, show)
@@ -93,7 +94,7 @@ class World:
         self.network = Network(self.events, self._random("network"), self._deliver)
         self.nodes: dict[int, SimulatedNode] = {}
         self.retired: set[int] = set()
-        """Nodes that have left for certain and are switched off for good."""
+        """Nodes that were definitely removed and are permanently shut down."""
         self.checks = Checks({}, self.statistics)
         self.session_checks = SessionChecks()
         self.checks.on_committed = lambda entry: self.session_checks.committed(entry, self._sessions())
@@ -118,7 +119,7 @@ class World:
         return None
 
     def add_node(self) -> int:
-        """Have a further node, with an empty disk, started: it waits for a leader to find it."""
+        """Start another node with an empty disk. It waits for a leader to contact it."""
         node_id = max(self.nodes) + 1
         node = self._make_node(node_id)
         if self._faults is not None:
@@ -127,7 +128,7 @@ class World:
         return node_id
 
     def retire(self, node_id: int) -> None:
-        """A node has left for certain: it is switched off for good."""
+        """Permanently shut down a node that was definitely removed."""
         node = self.nodes[node_id]
         self.retired.add(node_id)
         if node.is_up:
@@ -148,13 +149,13 @@ class World:
         return self._sum_up()
 
     def _prove_calm(self) -> None:
-        """The leader stays whatever happens to others, and others follow where it can't."""
+        """Check that the leader survives faults on other nodes, and is replaced when it is cut off."""
         self._cut_off_a_follower()
         self._hold_disks()
         self._cut_off_the_leader()
 
     def _settle(self) -> None:
-        """A leader takes commands, and isn't about to hand over as it was asked to before the calm."""
+        """Wait until a leader accepts commands and has no transfer pending from the turmoil."""
         acknowledged = self.statistics.acknowledged
 
         def is_settled() -> bool:
@@ -165,7 +166,7 @@ class World:
         self._wait_for(is_settled, LIVENESS_US, LIVENESS)
 
     def _cut_off_a_follower(self) -> None:
-        """A follower is away for some elections; when it is back the leader is the same, in the same term."""
+        """Cut off a follower for several election timeouts. Its return must not change the leader or the term."""
         leader = self._expect_leader()
         followers = sorted(leader.core.configuration.voters - {leader.node_id})
         if len(followers) < 2:
@@ -186,7 +187,7 @@ class World:
             )
 
     def _hold_disks(self) -> None:
-        """All followers' disks stand still, with or without the leader's: it goes on leading, and all stay live."""
+        """Stall the followers' disks, and maybe the leader's. The leader and all sessions must survive."""
         self._wait_for(self._are_all_live, CONVERGENCE_US, SESSIONS_BEGIN)
         self._wait_for(self._are_alike, CONVERGENCE_US, CONVERGENCE)
         leader = self._expect_leader()
@@ -212,7 +213,7 @@ class World:
             raise Violation(STEADY_DISKS, "a session has run out meanwhile")
 
     def _cut_off_the_leader(self) -> None:
-        """The leader is cut off: it steps down, and the others go on."""
+        """Cut off the leader. It must step down, and the others must continue."""
         self._wait_for(self._are_all_live, CONVERGENCE_US, SESSIONS_BEGIN)
         leader = self._expect_leader()
         if len(leader.core.configuration.voters) < 3:
@@ -233,7 +234,7 @@ class World:
         self.trace.note("world", f"node {leader.node_id} is back")
 
     def _converge(self) -> None:
-        """Everybody who belongs to the group gets to know everything."""
+        """Wait until every member has caught up."""
         self._wait_for(self._are_alike, CONVERGENCE_US, CONVERGENCE)
         leader = self._expect_leader()
         for member in self._members_of(leader):
@@ -258,7 +259,7 @@ class World:
         return all(member.image.applied_index >= goal for member in members)
 
     def _random(self, purpose: str) -> Random:
-        """Each has its own source, so that a draw more in one place changes nothing in the others."""
+        """A separate generator for each use, so that an extra draw in one place doesn't affect the others."""
         return Random(f"{self.seed} {purpose}")
 
     def _make_node(self, node_id: int) -> SimulatedNode:
@@ -295,7 +296,7 @@ class World:
         return [part for node in self.nodes.values() for part in node.parts if isinstance(part, SessionMember)]
 
     def _leader(self) -> RaftMember | None:
-        """The leader of the greatest term, if there is one."""
+        """The leader with the highest term, if there is one."""
         leaders = [
             member
             for node_id in self.nodes
@@ -310,7 +311,7 @@ class World:
         return leader
 
     def _members_of(self, leader: RaftMember) -> list[RaftMember]:
-        """Those of the leader's configuration that are up."""
+        """The running members of the leader's configuration."""
         ids = [member.node_id for member in leader.core.configuration.members]
         return [member for node_id in ids if (member := self.member(node_id)) is not None]
 

@@ -39,7 +39,7 @@ KAFKA_START_S = 100
 
 @contextmanager
 def running_kafka(folder: Path, more_properties: str = "") -> Iterator[str]:
-    """Its address. KAFKA_BOOTSTRAP names one that runs already. Skips the test if there is no Kafka here."""
+    """Yield its address. Set KAFKA_BOOTSTRAP to use a running one. Skips the test if Kafka isn't available."""
     if not more_properties and (running := os.environ.get("KAFKA_BOOTSTRAP")):
         yield running
         return

@@ -1,4 +1,4 @@
-"""Appends by the way that producers' batches take: through the queue of a store."""
+"""Appends that take the same path as producers' batches: through the store's queue."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def send(
     producer: Producer | None = None,
     timestamp: int = NOW_MS,
 ) -> asyncio.Future[Appended | KafkaError]:
-    """Append one batch, whose bytes are the caller's again afterwards. The future has what came of it."""
+    """Append one batch and return a future of the result. The caller may reuse the bytes afterwards."""
     outcome: asyncio.Future[Appended | KafkaError] = asyncio.get_running_loop().create_future()
     data = batch(*texts, producer=producer, timestamps=[timestamp] * len(texts))
     try:

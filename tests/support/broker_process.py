@@ -1,4 +1,4 @@
-"""A real ``walrusmq serve`` in a process of its own, on free ports, to be killed and started again at will."""
+"""A real ``walrusmq serve`` process on free ports, which tests can kill and restart."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-#: Bound on everything that is waited for; a start takes a fraction of a second.
+#: The timeout for every wait. Startup takes a fraction of a second.
 PATIENCE_S = 30.0
 POLL_S = 0.002
 ADDRESSES = ("listen", "internal_listen", "http_listen")
-#: Below those that systems give to outgoing connections: who is restarted must find its ports free.
+#: Below the ephemeral port range, so that a restarted broker finds its ports still free.
 PORTS = range(20_000, 32_768)
 MAX_TRIED_PORTS = 100
 
@@ -37,7 +37,7 @@ _PORTS = _own_ports()
 
 
 def free_address() -> str:
-    """A loopback address at which nobody listens."""
+    """A loopback address that nothing listens on."""
     for port in itertools.islice(_PORTS, MAX_TRIED_PORTS):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
@@ -53,7 +53,7 @@ def installed_command() -> list[str]:
 class BrokerProcess:
     """One data folder under ``folder`` and, while it is up, one broker process on it.
 
-    The first start takes free ports; later ones take the same again, as a restarted service would.
+    The first start picks free ports. Later starts reuse them, as a restarted service would.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class BrokerProcess:
         self.gateway = ""
 
     def start(self) -> BrokerProcess:
-        """Start the process and return once it serves; AssertionError with its log when it doesn't."""
+        """Start the process and wait until it is ready. Raises AssertionError with its log if it fails."""
         self.launch()
         self.wait_ready()
         return self
@@ -106,7 +106,7 @@ class BrokerProcess:
             )
 
     def wait_ready(self) -> None:
-        """Return once the ready file stands."""
+        """Wait until the ready file exists."""
         assert self._process is not None
         deadline = time.monotonic() + PATIENCE_S
         while not (facts := self._ready_facts()):
@@ -125,28 +125,28 @@ class BrokerProcess:
         return dict(json.loads(text)) if text.endswith(("}", "}\n")) else {}
 
     def move(self) -> None:
-        """The next start takes another address for nodes."""
+        """Use a different internal address from the next start on."""
         self._addresses["internal_listen"] = free_address()
 
     def kill(self) -> None:
-        """SIGKILL: the process has no say in it."""
+        """Send SIGKILL."""
         process = self._taken()
         process.kill()
         process.wait(PATIENCE_S)
 
     def stop(self) -> int:
-        """SIGTERM; the exit status."""
+        """Send SIGTERM and return the exit status."""
         process = self._taken()
         process.send_signal(signal.SIGTERM)
         return process.wait(PATIENCE_S)
 
     def terminate(self) -> None:
-        """SIGTERM, without waiting for what comes of it."""
+        """Send SIGTERM without waiting for the process to exit."""
         assert self._process is not None, "not up"
         self._process.send_signal(signal.SIGTERM)
 
     def wait_ended(self) -> int:
-        """The exit status of a process that ends, by itself or since it was told to."""
+        """Wait for the process to exit and return its status."""
         return self._taken().wait(PATIENCE_S)
 
     def _taken(self) -> subprocess.Popen[bytes]:
@@ -175,11 +175,11 @@ class BrokerProcess:
 
     @property
     def http(self) -> str:
-        """Address of the pages."""
+        """The HTTP address."""
         return self._addresses["http_listen"]
 
     def log_text(self) -> str:
-        """Everything that all starts so far have written."""
+        """The log output of all runs so far."""
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
     def page(self, path: str) -> str:

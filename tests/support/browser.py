@@ -1,4 +1,4 @@
-"""A real browser without a window: the system's Chromium, driven by Playwright."""
+"""A real headless browser: the system's Chromium, driven by Playwright."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PATIENCE_MS = 60_000
 @contextmanager
 def browser_page(width: int = 1280, height: int = 900, **options: Any) -> Iterator[Page]:
     """An empty page. An exception in it, or an error on its console, fails the test."""
-    from playwright.sync_api import sync_playwright  # late: only one worker of pytest needs it
+    from playwright.sync_api import sync_playwright  # imported late: only one pytest worker needs it
 
     with (
         sync_playwright() as playwright,

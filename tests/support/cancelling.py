@@ -1,4 +1,4 @@
-"""Cancels a coroutine at a suspension that is chosen, not at a time that is guessed."""
+"""Cancels a coroutine at a chosen suspension point, so that tests don't depend on timing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 @coroutine
 def cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
-    """Await ``work``, whose ``suspension``-th wait (from 1) the running task's cancellation meets; else its result."""
+    """Await ``work``, and cancel the task at its ``suspension``-th wait (from 1). Return the result if it finishes."""
     steps = work.__await__()
     count = 0
     go_on = steps.__next__

@@ -1,4 +1,4 @@
-"""The chain of segments that a node's image has of a partition, held against what can be read and the files."""
+"""Checks a partition's segment chain in a node's image against the readable records and the files."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def chain_of(node: Node, topic: str, partition: int = 0) -> Chain:
 
 
 def check_chain(node: Node, topic: str, found: Found, partition: int = 0) -> int:
-    """Hold the chain to ``found``, all that can be read, and to the files; returns the number of sealed segments.
+    """Check the chain against the files and ``found`` (all readable records). Return the number of sealed segments.
 
     Ids count up from 1, each segment begins where the one before ends, counts and bytes are exact.
     """

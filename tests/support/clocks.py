@@ -1,4 +1,4 @@
-"""A clock whose calendar a test moves, while waits go on in real time."""
+"""Clocks whose date a test controls, while waits still take real time."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 
 class MovedClock:
-    """A node's clock: ``now_ms`` stands until it is moved, ``monotonic`` is the machine's."""
+    """A node's clock: ``now_ms`` only changes when a test moves it, and ``monotonic`` is the real one."""
 
     def __init__(self, now_ms: int = 1_700_000_000_000) -> None:
         self.ms = now_ms

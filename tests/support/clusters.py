@@ -1,4 +1,4 @@
-"""A cluster of real processes, on free ports, and what is asked of it through stock clients."""
+"""A cluster of real processes on free ports, inspected through stock clients."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ GATEWAY_ONLY = {"gateway.listen": "127.0.0.1:0", "advertised.listener": "127.0.0
 
 
 class ClusterOfProcesses:
-    """Nodes by id, from 1 on; the first founds the cluster, each later one joins through the one before it."""
+    """Nodes by id, starting at 1. The first founds the cluster, and each later one joins through the previous one."""
 
     def __init__(
         self, folder: Path, command: Sequence[str] | None = None, settings: Mapping[str, object] | None = None
@@ -44,29 +44,29 @@ class ClusterOfProcesses:
 
     @property
     def bootstrap(self) -> str:
-        """All nodes' addresses for clients."""
+        """The client addresses of all nodes."""
         return ",".join(node.bootstrap for node in self.nodes.values())
 
     def admin(self, node_id: int) -> AdminClient:
-        """A client that knows this node alone."""
+        """An admin client that bootstraps from this node only."""
         return AdminClient({"bootstrap.servers": self.nodes[node_id].bootstrap, "socket.timeout.ms": 5_000})
 
     def metadata(self, node_id: int) -> ClusterMetadata:
-        """What that node says of the cluster."""
+        """The cluster metadata, according to that node."""
         return self.admin(node_id).list_topics(timeout=10)
 
     def controller(self, node_id: int) -> int:
-        """Who leads the metadata log, by what a node says."""
+        """The leader of the metadata log, according to a node."""
         (log,) = self._quorum(node_id).topics[0].partitions
         return log.leader_id
 
     def voters(self, node_id: int) -> set[int]:
-        """Who votes, by what a node's log says."""
+        """The voters, according to a node's metadata log."""
         (log,) = self._quorum(node_id).topics[0].partitions
         return {voter.replica_id for voter in log.current_voters}
 
     def internal_addresses(self, node_id: int) -> dict[int, str]:
-        """Where nodes reach each other, by what a node's log says."""
+        """The nodes' internal addresses, according to a node's metadata log."""
         return {each.node_id: f"{at.host}:{at.port}" for each in self._quorum(node_id).nodes for at in each.listeners}
 
     def _quorum(self, node_id: int) -> DescribeQuorumResponse:
@@ -77,7 +77,7 @@ class ClusterOfProcesses:
         return response
 
     def restart_killed(self) -> None:
-        """Kill all nodes, so that none is up when they start again together; waits until they serve."""
+        """Kill all nodes, then start them together and wait until they are ready."""
         for node in self.nodes.values():
             node.kill()
         for node in self.nodes.values():
@@ -86,7 +86,7 @@ class ClusterOfProcesses:
             node.wait_ready()
 
     def stop(self) -> None:
-        """End what still runs."""
+        """Stop the nodes that are still running."""
         for node in self.nodes.values():
             if node.is_up:
                 node.kill()
@@ -96,7 +96,7 @@ class ClusterOfProcesses:
 def cluster(
     folder: Path, size: int, command: Sequence[str] | None = None, settings: Mapping[str, object] | None = None
 ) -> Iterator[ClusterOfProcesses]:
-    """A cluster of so many nodes that serve, stopped at the end."""
+    """A running cluster of the given size, stopped on exit."""
     processes = ClusterOfProcesses(folder, command, settings)
     try:
         for _ in range(size):
@@ -107,7 +107,7 @@ def cluster(
 
 
 def eventually(condition: Callable[[], bool], patience_s: float = PATIENCE_S) -> float:
-    """Wait for what the cluster comes to by itself; gives the seconds that it took."""
+    """Wait until the condition holds, and return how many seconds that took."""
     began = time.monotonic()
     while not condition():
         assert time.monotonic() < began + patience_s, "it didn't come to that in time"

@@ -1,4 +1,4 @@
-"""What a compacted topic must hold: of each key at least the last value that was acknowledged or read."""
+"""A model of a compacted topic: it must keep at least the last acknowledged or read value of each key."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from walrusmq.protocol.records.batch import Record
 
 
 class Content(NamedTuple):
-    """What tells a record from all others of a test."""
+    """The fields that identify a record within a test."""
 
     key: bytes | None
     value: bytes | None
@@ -21,34 +21,34 @@ def content_of(record: Record) -> Content:
 
 
 class CompactedModel:
-    """Records are told apart by key, value and timestamp, which a test makes different for each."""
+    """Records are identified by key, value and timestamp, so a test must make that combination unique."""
 
     def __init__(self) -> None:
         self._sent: dict[Content, int] = {}
-        """Each one's place in the order of sending."""
+        """Each record's position in send order."""
         self._safe: dict[int, Content] = {}
-        """By offset: what was acknowledged, or read at any time."""
+        """The records that were ever acknowledged or read, by offset."""
         self._doubtful: set[Content] = set()
-        """Tombstones that were sent and never seen: each may be stored, and may have done its work."""
+        """Tombstones that were sent but never seen. Each may have been stored and may have deleted its key."""
 
     def sent(self, record: Record) -> None:
-        """It may be there from now on."""
+        """Note that the record may be in the log from now on."""
         content = content_of(record)
         self._sent[content] = len(self._sent)
         if record.value is None:
             self._doubtful.add(content)
 
     def acknowledged(self, base_offset: int, records: Sequence[Record]) -> None:
-        """These are safe, one after the other from an offset on."""
+        """Mark these records as safe, at consecutive offsets."""
         for offset, record in enumerate(records, base_offset):
             self._safe[offset] = content_of(record)
             self._doubtful.discard(content_of(record))
 
     def check(self, found: Iterable[Record]) -> set[bytes | None]:
-        """Hold what a reader finds from the beginning on to it; what was read is safe from now on.
+        """Check a read of the whole log against the model. The records read are safe from now on.
 
-        Returns the keys of which it found an old value, but not that they were deleted since. That may be where the
-        tombstone's time was over (``delete.retention.ms``) while it read; who begins to read later finds neither.
+        Returns the keys for which the reader saw an old value but missed the later tombstone. That can happen if the
+        tombstone expired (``delete.retention.ms``) during the read. A reader that starts later sees neither.
         """
         offsets: list[int] = []
         newest: dict[bytes | None, int] = {}
@@ -70,12 +70,12 @@ class CompactedModel:
         return missed
 
     def _may_be_deleted(self, content: Content) -> bool:
-        """Whether a tombstone of its key was sent later of which nobody knows what became."""
+        """Whether a later tombstone for its key was sent with an unknown outcome."""
         sent = self._sent[content]
         return any(self._sent[each] > sent for each in self._doubtful if each.key == content.key)
 
     def offsets(self) -> dict[bytes | None, list[int]]:
-        """Where each key's safe records were."""
+        """The offsets of each key's safe records."""
         found: dict[bytes | None, list[int]] = {}
         for offset, content in self._safe.items():
             found.setdefault(content.key, []).append(offset)

@@ -1,4 +1,4 @@
-"""Produce and consume with confluent-kafka, to the last record or AssertionError."""
+"""Produce and consume with confluent-kafka. A missing record raises AssertionError."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from support.samples import Received, Sample
 
 TIMEOUT_S = 60.0
 SILENCE_S = 30.0
-"""So long a partition may keep its reader waiting for the next record."""
+"""How long a reader waits for the next record."""
 #: Small batches, so that a thousand records are dozens of appends.
 SMALL_BATCHES = {"batch.num.messages": 25, "linger.ms": 2}
 
 
 def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: object) -> list[int]:
-    """Send ``records`` to partition 0; the offset that each was acknowledged with (-1 under acks=0)."""
+    """Send ``records`` to partition 0 and return their acknowledged offsets (-1 with acks=0)."""
     offsets: list[int] = []
 
     def delivered(error: KafkaError | None, message: Message) -> None:
@@ -55,7 +55,7 @@ def consume(bootstrap: str, topic: str, count: int, first_offset: int = 0, **con
 
 
 def first_messages(bootstrap: str, topic: str, count: int, partition: int = 0) -> Iterator[Message]:
-    """The first ``count`` messages of a partition, however long all of them take."""
+    """The first ``count`` messages of a partition, with no limit on the total time."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, partition, 0)])
     for received in range(count):

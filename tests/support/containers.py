@@ -1,4 +1,4 @@
-"""Looking into containers from the host."""
+"""Inspects containers from the host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node does for a request, counted: calls of its own functions and of its disk. Load doesn't change counts."""
+"""Counts a node's function calls and disk calls per request. Unlike timings, counts don't depend on load."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DISK_CALLS = (
 
 
 class CountedFiles(OsFiles):
-    """The real disk, with ``calls`` by name. Syncs are counted, but not made, since they take time."""
+    """The real disk, with ``calls`` counted by name. Syncs are counted but skipped, because they are slow."""
 
     def __init__(self) -> None:
         self.calls: Counter[str] = Counter()
@@ -43,14 +43,14 @@ class Work:
     """What was counted."""
 
     calls: int = 0
-    """Calls of Python functions of the house on this thread, compiled codecs included."""
+    """Calls to WalrusMQ's Python functions on this thread, compiled codecs included."""
     disk: Counter[str] = field(default_factory=Counter)
     """Calls to the disk, by name."""
 
 
 @contextmanager
 def counted(files: CountedFiles) -> Iterator[Work]:
-    """Count what is done inside of the block."""
+    """Count the work done inside the block."""
     work = Work()
 
     def note(frame: FrameType, event: str, _: Any) -> None:

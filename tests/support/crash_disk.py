@@ -1,9 +1,9 @@
-"""A disk that fails as told, and that loses what wasn't synced when the power goes: real files in a folder, real
-descriptors, so that a whole node runs on it.
+"""A disk that fails on demand and loses unsynced data when the power is cut.
 
-It is a `walrusmq.segments.files.Files`. Beside the real files, which stand for the system's cache, it keeps what has
-reached the medium: bytes by the sector, names by the entry. `power_off` ends all calls; `power_on` puts into the folder
-what a start after that finds: all that was synced, and of the rest any part, by the disk's seed.
+It is a `walrusmq.segments.files.Files` with real files and descriptors, so a whole node can run on it. The real files
+act as the page cache. The disk also tracks what has reached the medium: data per sector, names per directory entry.
+After `power_off`, every call fails. `power_on` rewrites the folder as a restarted machine would find it, with
+everything that was synced and a part of the rest that depends on the seed.
 
     disk = CrashDisk(seed)
     disk.fail("fdatasync", errno.EIO)           # the next call of that name fails
@@ -57,7 +57,7 @@ class _Inode:
         self.dirty.clear()
 
     def lose_some(self, cached: bytes, chance: random.Random) -> None:
-        """Some of the unsynced sectors arrived, and perhaps the new size, or any on the way to it."""
+        """Persist some of the unsynced sectors. The file gets its old size, its new size or one in between."""
         low, high = sorted((len(self.stable), len(cached)))
         between = [start for start in (sector * SECTOR_BYTES for sector in self.dirty) if low < start < high]
         size = chance.choice(sorted({low, high, *between, chance.randint(low, high)}))
@@ -70,13 +70,13 @@ class _Folder(_Inode):
 
 
 class CrashDisk(OsFiles):
-    """May be called from any thread, as the real one."""
+    """Thread-safe, like the real disk."""
 
     def __init__(self, folder: Path, seed: int = 0) -> None:
         self._root = str(folder)
         self.chance = random.Random(seed)
         self.room: int | None = None
-        """Bytes by which files may still grow; None: as many as they like."""
+        """Free space in bytes, or None for no limit."""
         self.boots = 1
         """How often the machine has started."""
         self.calls: list[str] = []
@@ -93,17 +93,17 @@ class CrashDisk(OsFiles):
         self._paths: dict[int, str] = {}
 
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
-        """Let the next calls of that name fail whose path contains `path`."""
+        """Fail the next calls with that name whose path contains `path`."""
         self._faults += [(call, path, error)] * times
 
     def heal(self) -> None:
-        """All is well again."""
+        """Clear all injected faults."""
         self._faults.clear()
         self.room = None
 
     @contextlib.contextmanager
     def held(self, call: str) -> Iterator[None]:
-        """Let calls of that name wait inside this block."""
+        """Block calls with that name until the block exits."""
         gate = self._gates[call] = threading.Event()
         try:
             yield
@@ -112,7 +112,7 @@ class CrashDisk(OsFiles):
             gate.set()
 
     def power_off(self, after_calls: int = 0) -> None:
-        """From now on, or in the middle of the call that changes something after so many, nothing has any effect."""
+        """Cut the power now, or in the middle of a modifying call, `after_calls` such calls from now."""
         if after_calls:
             self._off_at = len(self.calls) + after_calls
         else:
@@ -123,7 +123,7 @@ class CrashDisk(OsFiles):
         return self._is_off
 
     def power_on(self) -> None:
-        """What was synced is there, and of the rest any part. Nobody may use the disk meanwhile."""
+        """Restore everything that was synced and a random part of the rest. The disk must not be in use."""
         with self._lock:
             for path in sorted(self._live.keys() | self._stable.keys()):
                 if self._live.get(path) is not self._stable.get(path) and self.chance.random() < 0.5:
@@ -135,7 +135,7 @@ class CrashDisk(OsFiles):
             self.boots += 1
 
     def restart_process(self) -> None:
-        """The process died, the machine didn't: all that was written is there, synced or not."""
+        """Simulate a process crash: everything that was written survives, synced or not."""
         with self._lock:
             for fd in list(self._inodes):
                 self._really_close(fd)
@@ -192,7 +192,7 @@ class CrashDisk(OsFiles):
                 self._enter("fdatasync", self._paths[fd])
             except OSError:
                 if not self._was_off:
-                    inode.lose_some(self._read_all(fd), self.chance)  # and what was lost counts as clean from now on
+                    inode.lose_some(self._read_all(fd), self.chance)  # the lost sectors now count as clean
                 raise
             inode.keep(self._read_all(fd), inode.dirty, os.fstat(fd).st_size)
 
@@ -254,7 +254,7 @@ class CrashDisk(OsFiles):
         return super().free_bytes(path) if self.room is None else self.room
 
     def folder_id(self, path: str, /) -> int:
-        return 1  # `power_on` makes all folders again
+        return 1  # `power_on` recreates all folders
 
     def boot_id(self) -> str:
         return str(self.boots)
@@ -300,7 +300,7 @@ class CrashDisk(OsFiles):
             self._stable.pop(path, None)
 
     def _adopt(self, path: str) -> None:
-        """A file that was there before the disk was: all of it is on the medium."""
+        """Track a file that already existed. All of it counts as synced."""
         inode = self._live[path] = self._stable[path] = _Inode()
         inode.stable[:] = Path(path).read_bytes()
 

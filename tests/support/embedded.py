@@ -25,7 +25,7 @@ PATIENCE_S = 15.0
 
 
 def settings(folder: Path, **given: Any) -> Settings:
-    """Settings of a node on free ports, which removes files at once; ``given`` has underscores for dots."""
+    """Settings for a node on free ports that deletes files immediately. ``given`` uses underscores for dots."""
     usual = {"listen": "127.0.0.1:0", "internal.listen": "127.0.0.1:0", "http.listen": "127.0.0.1:0"}
     usual["log.segment.delete.delay.ms"] = "0"
     named = {name.replace("_", "."): str(value) for name, value in given.items()}
@@ -44,7 +44,7 @@ async def running_node(folder: Path, *, files: Any = None, clock: Any = None, **
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition that nothing announces."""
+    """Poll until the condition holds."""
     async with asyncio.timeout(PATIENCE_S):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.005)
@@ -120,7 +120,7 @@ class Wire:
                 return True
 
     async def is_silent(self, seconds: float) -> bool:
-        """Whether nothing comes for so long."""
+        """Whether nothing arrives for that long."""
         try:
             async with asyncio.timeout(seconds):
                 return await self.reader.read(1) == b""
@@ -129,7 +129,7 @@ class Wire:
 
 
 async def create_topic(wire: Wire, name: str, partitions: int = 1, **configs: str) -> bytes:
-    """Make a topic; returns its id."""
+    """Create a topic and return its id."""
     topic = CreatableTopic(
         name=name,
         num_partitions=partitions,

@@ -1,4 +1,4 @@
-"""Several nodes in the test's own event loop that are one cluster."""
+"""A cluster of several nodes in the test's own event loop."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from walrusmq.broker.partitions import rollovers
 
 
 def others(node: Node) -> MultiNode:
-    """What deals with the other nodes, which the node has met."""
+    """The part of a node that talks to other nodes. The node must have met one already."""
     found = node.cluster._multi_node
     assert found is not None
     return found
 
 
 def voters(node: Node) -> set[int]:
-    """Who votes, as the node knows."""
+    """The voters, according to this node."""
     return set(node.log.core.configuration.voters)
 
 
 def members(node: Node) -> set[int]:
-    """Who gets the log, as the node knows."""
+    """The members of the metadata log, according to this node."""
     return {member.node_id for member in node.log.core.configuration.members}
 
 
 def is_settled(node: Node) -> bool:
-    """Whether the last change of the members is committed, as the node knows."""
+    """Whether this node knows that the last membership change is committed."""
     return node.log.core.configuration_index <= node.log.core.commit
 
 
@@ -51,14 +51,14 @@ async def three_nodes(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, N
 
 
 def leading(nodes: Sequence[Node], topic: str, partition: int = 0) -> Node:
-    """The node that leads a partition, once all know the same."""
+    """The leader of a partition, once all nodes agree on it."""
     leaders = {node.image.topics_by_name[topic].partitions[partition].open.leader for node in nodes}
     (leader,) = leaders
     return next(node for node in nodes if node.node_id == leader)
 
 
 async def put(nodes: Sequence[Node], topic: str, *values: bytes, partition: int = 0) -> int:
-    """Produce one batch through the partition's leader; its base offset."""
+    """Produce one batch through the partition's leader and return its base offset."""
     async with await Wire.to(leading(nodes, topic, partition)) as wire:
         answer = await wire.ask(produce(topic, batch_of(*values), partition=partition), 9)
         part = answer.responses[0].partition_responses[0]
@@ -68,7 +68,7 @@ async def put(nodes: Sequence[Node], topic: str, *values: bytes, partition: int 
 
 
 async def roll(nodes: Sequence[Node], topic: str, to: int, partition: int = 0) -> None:
-    """Have a node lead the partition's next segment; returns once all nodes know that."""
+    """Open the partition's next segment on the given node, and wait until all nodes know."""
     leader = leading(nodes, topic, partition)
     opened = leader.led.get(topic, partition)
     assert opened is not None

@@ -1,4 +1,4 @@
-"""``walrusmq`` with a metadata log that is snapshotted and compacted after some hundred entries."""
+"""``walrusmq`` with a metadata log that is snapshotted and compacted after a few hundred entries."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A member of a group as real clients are: it joins, syncs, heartbeats, commits, and reacts to errors as they do.
+"""A group member that behaves like a real client: it joins, syncs, heartbeats, commits and handles errors.
 
-It commits beside each heartbeat, and before it gives its partitions up for a rebalance.
+It commits with each heartbeat, and before it gives up its partitions for a rebalance.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _member_ids = itertools.count()
 
 
 class Phase(Enum):
-    """Where a member believes to be."""
+    """The state that a member believes it is in."""
 
     JOINING = auto()
     SYNCING = auto()
@@ -36,7 +36,7 @@ class Phase(Enum):
 
 
 class GroupClient:
-    """One process with a consumer. Everything that it does and hears takes time, and waits while it is paused."""
+    """One consumer process. Its requests and responses take time, and are delayed while it is paused."""
 
     def __init__(self, world: GroupWorld, instance_id: str | None, version: int, metadata: bytes) -> None:
         self.world = world
@@ -44,18 +44,18 @@ class GroupClient:
         self.version = version
         self.metadata = metadata
         self.poll_ms = 0
-        """How long it takes until it rejoins once it has heard of a rebalance."""
+        """How long it takes to rejoin after it learns of a rebalance."""
         self.member_id = ""
         self.generation = -1
         self.phase = Phase.JOINING
         self.owned: list[int] = []
         self.identities: list[tuple[str, str | None, int]] = []
-        """What it could have committed as, in each generation that it has been in."""
+        """The identity that it could have committed with, for each generation that it was in."""
         self.fenced_by_nobody = False
         self._restarts_before = 0
         self._paused_until_ms = 0
         self._life = 0
-        """Counts joins: what belongs to an earlier one is ignored."""
+        """Counts joins, so that events from an earlier join can be ignored."""
         self._is_rejoining = False
 
     def start(self) -> None:
@@ -63,11 +63,11 @@ class GroupClient:
         self._join()
 
     def pause(self, ms: int) -> None:
-        """Stand still, as in a long garbage collection: afterwards it goes on with what it took for true."""
+        """Freeze, as in a long garbage collection, then continue with stale state."""
         self._paused_until_ms = max(self._paused_until_ms, self.world.now_ms + ms)
 
     def crash(self) -> None:
-        """End without a word."""
+        """Stop without leaving the group."""
         self.phase = Phase.GONE
 
     def leave(self) -> None:
@@ -77,11 +77,11 @@ class GroupClient:
         self.phase = Phase.GONE
 
     def commit(self) -> None:
-        """Commit as the member of the generation that it takes for the present one."""
+        """Commit with the generation that it believes is current."""
         self._do(self._commit)
 
     def subscribe(self, metadata: bytes) -> None:
-        """Want something else from the group, and so rejoin."""
+        """Change the subscription and rejoin."""
         self.metadata = metadata
         if self.phase is Phase.STABLE:
             self._rejoin_soon()
@@ -170,7 +170,7 @@ class GroupClient:
         self._heartbeat_later()
 
     def _heard(self, code: int) -> None:
-        """React to the error code of any answer, as Java's and C's clients do."""
+        """Handle the error code of any response, as the Java and C clients do."""
         if code == ErrorCode.NONE:
             return
         if code == ErrorCode.REBALANCE_IN_PROGRESS and self.phase is Phase.STABLE:
@@ -185,7 +185,7 @@ class GroupClient:
         elif code == ErrorCode.FENCED_INSTANCE_ID:
             assert self.instance_id is not None
             is_latest = self.world.joined_last[self.instance_id] is self
-            # what a coordinator hasn't stored when it goes isn't known to the next: it fences then, as Kafka's does
+            # a restarted coordinator has lost its unstored state, so it may fence the member, as Kafka's does
             self.fenced_by_nobody = is_latest and self.world.restarts == self._restarts_before
             self.phase = Phase.GONE
         elif code == ErrorCode.GROUP_MAX_SIZE_REACHED:
@@ -211,7 +211,7 @@ class GroupClient:
         self._join()
 
     def _send(self, request: Callable[[], object]) -> None:
-        """What has been sent arrives, even if the process ends meanwhile."""
+        """A request that was sent arrives even if the process dies in the meantime."""
         self.world.at(self.world.now_ms + LATENCY_MS, lambda: request())
 
     def _ask(self, request: Callable[[], int], answered: Callable[[int], None]) -> None:
@@ -219,7 +219,7 @@ class GroupClient:
         self._send(lambda: answers(request()))
 
     def _answers(self, handle: Callable[[Any], None]) -> Callable[[Any], None]:
-        """Handles an answer after its way, unless the member has joined anew since it asked."""
+        """Handle a response after the network delay, unless the member has rejoined since the request."""
         life = self._life
 
         def answered(answer: Any) -> None:

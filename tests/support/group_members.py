@@ -1,4 +1,4 @@
-"""Members of groups, request by request over the wire."""
+"""Group members, driven one request at a time over the wire."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ FETCH_VERSION = 9
 
 
 def subscription(*topics: str) -> bytes:
-    """What a member of a consumer group says that it wants."""
+    """The subscription of a consumer group member."""
     names = b"".join(struct.pack(">h", len(topic)) + topic.encode() for topic in topics)
     return struct.pack(">hi", 0, len(topics)) + names + struct.pack(">i", -1)
 
 
 def join_request(group: str, **given: Any) -> JoinGroupRequest:
-    """A JoinGroup of a new member of a consumer group; ``given`` says otherwise, ``metadata`` among it."""
+    """A JoinGroup from a new consumer. ``given`` overrides fields, including ``metadata``."""
     protocol = JoinGroupRequestProtocol(name="range", metadata=given.pop("metadata", subscription("t")))
     usual = {"session_timeout_ms": 10_000, "rebalance_timeout_ms": 10_000, "member_id": "", "protocol_type": "consumer"}
     return JoinGroupRequest(**{"group_id": group, "protocols": [protocol], **usual, **given})
 
 
 def sync_request(group: str, member_id: str, generation: int, **given: Any) -> SyncGroupRequest:
-    """A SyncGroup; ``assignments`` by member id make it a leader's."""
+    """A SyncGroup. A leader passes ``assignments`` by member id."""
     assignments = [
         SyncGroupRequestAssignment(member_id=key, assignment=value)
         for key, value in given.pop("assignments", {}).items()
@@ -58,7 +58,7 @@ def sync_request(group: str, member_id: str, generation: int, **given: Any) -> S
 def commit_request(
     group: str, offset: int, *, topic: str = "t", partition: int = 0, **given: Any
 ) -> OffsetCommitRequest:
-    """An OffsetCommit for one partition, by nobody unless ``given`` says who."""
+    """An OffsetCommit for one partition. It names no member unless ``given`` does."""
     metadata = given.pop("metadata", "")
     wanted = OffsetCommitRequestPartition(
         partition_index=partition, committed_offset=offset, committed_metadata=metadata
@@ -69,13 +69,13 @@ def commit_request(
 
 
 async def make_coordinator(wire: Wire) -> None:
-    """Have ``__consumer_offsets`` made."""
+    """Trigger the creation of ``__consumer_offsets``."""
     answer = await wire.ask(FindCoordinatorRequest(key_type=0, coordinator_keys=["g"]), 4)
     assert answer.coordinators[0].error_code == 0
 
 
 async def loaded(node: Node) -> None:
-    """Wait until the groups that were stored are there."""
+    """Wait until the stored groups have loaded."""
     await until(lambda: not node.coordinator.is_loading)
 
 
@@ -87,7 +87,7 @@ async def commit(wire: Wire, group: str, offset: int, *, version: int = COMMIT_V
 
 
 async def committed(wire: Wire, group: str, topic: str = "t", partition: int = 0) -> tuple[int, str]:
-    """A group's offset in a partition, -1 for none, and the metadata beside it."""
+    """A group's offset in a partition (-1 if it has none) and the offset's metadata."""
     wanted = OffsetFetchRequestTopics(name=topic, partition_indexes=[partition])
     answer = await wire.ask(
         OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=[wanted])]), FETCH_VERSION
@@ -98,7 +98,7 @@ async def committed(wire: Wire, group: str, topic: str = "t", partition: int = 0
 
 
 async def fetch_error(wire: Wire, group: str) -> int:
-    """The error code of an OffsetFetch for all that a group has."""
+    """The error code of an OffsetFetch for all of a group's offsets."""
     answer = await wire.ask(OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)]), 9)
     code: int = answer.groups[0].error_code
     return code
@@ -126,7 +126,7 @@ class StaticMember:
 
 
 async def stable_member(wire: Wire, group: str, **given: Any) -> StaticMember:
-    """Have a static member join a group that has no other, and give itself all."""
+    """Join an empty group as a static member that assigns everything to itself."""
     joined = await wire.ask(join_request(group, group_instance_id="i", **given), JOIN_VERSION)
     assert joined.error_code == 0
     member = StaticMember(group, joined.member_id, joined.generation_id)

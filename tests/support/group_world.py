@@ -1,7 +1,7 @@
-"""A group in virtual time, with the log that it stores to and the network between it and its members.
+"""A group in virtual time, with its log and the network between it and its members.
 
-The world holds what every reader of Kafka's protocol may rely on against what the group does, whatever members,
-network and disk do. It judges by the answers that the group has given, not by what the group says of itself.
+The world checks that the group keeps the guarantees of Kafka's protocol, whatever the members, network and disk do. It
+judges by the group's responses, not by its internal state.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.group_records import GroupMetadataValue
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
 
-#: Far more than any number of members cause in the times that tests let pass.
+#: Far more than the members can cause in the time that a test simulates.
 MAX_EVENTS = 100_000
 
 Answered = Callable[[Any], None]
@@ -64,11 +64,11 @@ class GroupWorld:
         self.failing_stores = 0
         """How many of the next stores fail."""
         self.commits = 0
-        """Accepted ones."""
+        """The accepted commits."""
         self.restarts = 0
         self.stable_generations: set[int] = set()
         self.joined_last: dict[str, object] = {}
-        """By instance id, who has asked for it last, without a member id."""
+        """For each instance id, the last client that joined with it and without a member id."""
         self._limits = limits
         self._events: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
@@ -77,18 +77,18 @@ class GroupWorld:
         self._stored: GroupMetadataValue | None = None
         self._generation = 0
         self._roster: set[str] = set()
-        """Who was told, or named in what was told, to be in the current generation."""
+        """The members of the current generation, according to the responses."""
         self._fenced: set[str] = set()
         self._instances: dict[str, str] = {}
         self._owners: dict[tuple[int, int], str] = {}
 
     def at(self, ms: int, event: Callable[[], None]) -> None:
-        """Have something happen; what is due at once still comes after what is happening now."""
+        """Schedule an event. One that is due now runs after the current event."""
         self._count += 1
         heapq.heappush(self._events, (max(ms, self.now_ms), self._count, event))
 
     def run(self, ms: int) -> None:
-        """Let time go on. The group hears of each deadline, in between the events."""
+        """Advance the time. The group's deadlines fire between the events."""
         end_ms = self.now_ms + ms
         end_count = self._count + MAX_EVENTS
         while (due_ms := self._next_ms()) is not None and due_ms <= end_ms:
@@ -113,7 +113,7 @@ class GroupWorld:
         return min(due, default=None)
 
     def join(self, request: JoinGroupRequest, version: int, new_id: str, answered: Answered) -> None:
-        """As the broker's handler does it."""
+        """Handle a JoinGroup as the broker's handler does."""
         waiting = self._wait(request, answered)
         if self.group is None:
             if request.member_id:
@@ -124,7 +124,7 @@ class GroupWorld:
         self._take()
 
     def sync(self, request: SyncGroupRequest, answered: Answered) -> None:
-        """As the broker's handler does it."""
+        """Handle a SyncGroup as the broker's handler does."""
         waiting = self._wait(request, answered)
         if self.group is None:
             self._answer(waiting, SyncGroupResponse(error_code=UnknownMemberId.code))
@@ -133,7 +133,7 @@ class GroupWorld:
         self._take()
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int) -> int:
-        """The error code."""
+        """Handle a Heartbeat and return the error code."""
 
         def beat(group: Group) -> None:
             group.heartbeat(member_id, instance_id, generation, self.now_ms)
@@ -141,7 +141,7 @@ class GroupWorld:
         return self._code(beat)
 
     def leave(self, member_id: str, instance_id: str | None) -> int:
-        """The error code of the one member."""
+        """Handle a LeaveGroup for one member and return its error code."""
         if self.group is None:
             return UnknownMemberId.code
         (code,) = self.group.leave([(member_id, instance_id)], self.now_ms)
@@ -151,7 +151,7 @@ class GroupWorld:
         return code
 
     def commit(self, member_id: str, instance_id: str | None, generation: int) -> int:
-        """The error code; a commit that may not be accepted, and is, is an AssertionError."""
+        """Return the error code. Raises AssertionError if the group accepts a commit that it must reject."""
 
         def check(group: Group) -> None:
             group.check_commit(member_id, instance_id, generation, self.now_ms)
@@ -165,7 +165,7 @@ class GroupWorld:
         return code
 
     def late(self, member_id: str, instance_id: str | None, generation: int) -> None:
-        """What a member has sent in a generation arrives; in a later one it has no effect."""
+        """Deliver a member's delayed requests. They must have no effect in a later generation."""
         answers: list[SyncGroupResponse] = []
         codes = [self.commit(member_id, instance_id, generation), self.heartbeat(member_id, instance_id, generation)]
         if generation < self._generation:
@@ -192,7 +192,7 @@ class GroupWorld:
         return code
 
     def restart(self, stores_that_last: int) -> None:
-        """The coordinator goes, and comes back with what had reached its disk: the first of what was on its way."""
+        """Restart the coordinator from its disk. Only a prefix of the pending writes survives."""
         self.restarts += 1
         for pending in list(self._pending)[:stores_that_last]:
             self._stored = pending.store.value
@@ -302,7 +302,7 @@ class GroupWorld:
 
 
 def encode_assignment(partitions: list[int]) -> bytes:
-    """Partitions as the simulated members' protocol has them."""
+    """Encode partitions in the simulated members' protocol."""
     return bytes(partitions)
 
 

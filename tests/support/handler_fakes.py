@@ -1,4 +1,4 @@
-"""As little of a node as handlers need: a real cluster image, to which proposals are applied at once."""
+"""A minimal node for handler tests: a real cluster image that applies proposals immediately."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ class FakeNode:
         """What the next proposals raise instead of being applied."""
         self.proposed: list[Any] = []
         self.hold: asyncio.Event | None = None
-        """Proposals wait for it, if there is one."""
+        """If present, proposals wait for it."""
         self.me.incarnation = self.join(1)
 
     def apply(self, command: Any) -> Any:
@@ -134,14 +134,14 @@ class FakeNode:
         return self.apply(command)
 
     async def others_have_applied(self) -> None:
-        """It has no others."""
+        """Do nothing: there are no other nodes to wait for."""
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
         return self._locks[resource_type, resource_name]
 
 
 def answer(handler: Any, request: Any, node: FakeNode, version: int, **connection: Any) -> Any:
-    """What a handler answers to a request, both as they go over the wire in this version."""
+    """A handler's response. The request and the response both pass through this version's codec."""
     context = FakeContext(node, version, FakeConnection(**connection))
     request_codec = codec(type(request), version)
     received, _ = request_codec.decode(request_codec.encode(request))

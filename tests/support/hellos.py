@@ -1,4 +1,4 @@
-"""Two sides of a hello that are connected by nothing but a test."""
+"""Both sides of a hello, with no network between them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def dialer(
 
 
 class Acceptor(AcceptorHello):
-    """Node 2, with whom it has admitted."""
+    """Node 2, and the peers that it has admitted."""
 
     def __init__(self, me: Identity | None = None, *, secret: str | None = None, number: int = 2) -> None:
         self.admitted: list[Peer] = []
@@ -44,7 +44,7 @@ class Acceptor(AcceptorHello):
 
 
 def meet(asks: DialerHello, answers: AcceptorHello) -> tuple[Peer, Peer]:
-    """Carry frames to and fro until both know each other; what each side learned of the other."""
+    """Exchange frames until the hello is complete. Return what each side learned about the other."""
     frame: bytes | None = asks.start()
     while frame is not None:
         answer = answers.received(frame[PREFIX_BYTES:])

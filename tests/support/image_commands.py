@@ -1,4 +1,4 @@
-"""Commands for tests of the cluster image, with what doesn't matter filled in."""
+"""Commands for cluster image tests, with defaults for the fields that don't matter."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def create(number: int = 1, partitions: int = 1, assigned: tuple[int, ...] = (1,
 def roll(
     image: ClusterImage, number: int = 1, partition: int = 0, entries: int = 100, **values: Any
 ) -> RolloverSegment:
-    """The command that seals the open segment with so many entries, by its leader, which stays."""
+    """The command that seals the open segment with the given number of entries and keeps its leader."""
     opened = image.topics[topic_id(number)].partitions[partition].open
     facts: dict[str, Any] = {
         "topic_id": topic_id(number),
@@ -77,7 +77,7 @@ def compact(segment_id: int, number: int = 1, partition: int = 0, **values: Any)
 def move(
     image: ClusterImage, segment_id: int, source: int, target: int, number: int = 1, partition: int = 0, **values: Any
 ) -> MoveSegment:
-    """The command by which another node holds a sealed segment."""
+    """The command that moves a sealed segment to another node."""
     facts: dict[str, Any] = {
         "topic_id": topic_id(number),
         "partition": partition,

@@ -1,4 +1,4 @@
-"""A metadata log with the cluster image on top, as a node has it, without the node."""
+"""A metadata log and its cluster image, without the rest of the node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from walrusmq.segments.files import OsFiles
 
 
 class Metadata:
-    """The two in a folder, which may have been used before."""
+    """The log and the image in a folder, which may hold data from an earlier run."""
 
     def __init__(self, folder: Path) -> None:
         self.image = ClusterImage()

@@ -1,4 +1,4 @@
-"""A metadata log over the simplest of state machines, and what its tests need around it."""
+"""A metadata log with a minimal state machine, and support for its tests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PATIENCE_S = 20.0
 
 
 class Journal:
-    """A state machine that remembers what it was given. It refuses b"no", and can't follow b"poison"."""
+    """A state machine that records its commands. It rejects b"no" and fails on b"poison"."""
 
     def __init__(self) -> None:
         self.applied: list[bytes] = []

@@ -1,4 +1,4 @@
-"""Kafka's own command line tools, one after the other in one JVM: starting one for each would take most of the time."""
+"""Runs Kafka's command line tools in one shared JVM, because JVM startup would take most of the time."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ END = "----\n"
 
 
 class Done(NamedTuple):
-    """What came of a run."""
+    """The result of a run."""
 
     status: int
     output: str
@@ -24,7 +24,7 @@ class KafkaTools:
         self._process = process
 
     def run(self, tool: str, *arguments: str, reads: str = "") -> Done:
-        """Run a tool to its end; ``reads`` is its standard input."""
+        """Run a tool to completion; ``reads`` is its standard input."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write("\t".join((tool, *arguments, reads.replace("\n", "\\n"))) + "\n")
@@ -36,7 +36,7 @@ class KafkaTools:
         return Done(int(lines[0]), "".join(lines[1:]).strip())
 
     def must(self, tool: str, *arguments: str, reads: str = "") -> str:
-        """What a tool wrote that ended well."""
+        """Run a tool that must succeed, and return its output."""
         done = self.run(tool, *arguments, reads=reads)
         assert done.status == 0, f"{tool} {' '.join(arguments)} ended with {done.status}:\n{done.output}"
         return done.output
@@ -44,7 +44,7 @@ class KafkaTools:
 
 @contextmanager
 def kafka_tools(command: list[str]) -> Iterator[KafkaTools]:
-    """Start the JVM, and end it."""
+    """Start the JVM, and stop it on exit."""
     process = subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, encoding="utf-8"
     )

@@ -1,4 +1,4 @@
-"""What a node could leave behind in the process that it lived in."""
+"""Resources that a node could leak into its host process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DESCRIPTORS = next((Path(name) for name in ("/proc/self/fd", "/dev/fd") if Path(
 
 @dataclass(frozen=True)
 class Belongings:
-    """What the process and its running loop have now."""
+    """A snapshot of the resources of the process and its running loop."""
 
     threads: frozenset[str]
     tasks: frozenset[str]
@@ -27,13 +27,13 @@ class Belongings:
 
 
 def _descriptors() -> list[str]:
-    """Every open descriptor with what it stands for, sockets included."""
+    """Every open descriptor and its target, sockets included."""
     assert DESCRIPTORS is not None
     found = []
     for name in os.listdir(DESCRIPTORS):
         try:
             found.append(f"{name} {os.readlink(DESCRIPTORS / name)}")
-        except FileNotFoundError:  # the one by which the folder was listed
+        except FileNotFoundError:  # the descriptor used to list the folder
             continue
         except OSError:  # macOS has no links there
             found.append(name)

@@ -1,4 +1,4 @@
-"""What a browser gets that has the overview page of a node open."""
+"""The events that a browser receives from a node's overview page."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Events:
 
 @asynccontextmanager
 async def watching(node: Node) -> AsyncIterator[Events]:
-    """Have the page of a node open."""
+    """Keep a node's page open."""
     reader, writer = await asyncio.open_connection(*node.http_address, limit=1 << 24)
     writer.write(b"GET /live HTTP/1.1\r\nHost: localhost:9094\r\n\r\n")
     async with asyncio.timeout(PATIENCE_S):

@@ -23,7 +23,7 @@ NOBODY_YET = Configuration()
 
 
 class Machine(Protocol):
-    """A state machine as a metadata log is given it."""
+    """The state machine interface that a metadata log takes."""
 
     def apply(self, index: int, term: int, payload: bytes) -> Any: ...
     def snapshot(self) -> bytes: ...
@@ -61,7 +61,7 @@ class LogGroup:
     """Members by id. A new one knows nobody; ``grow`` makes it a voter."""
 
     def __init__(self, *, machine: Callable[[], Machine] | None = None, **settings: Any) -> None:
-        """``machine`` makes the state machine of each start in the place of a journal."""
+        """``machine`` creates the state machine at each start, instead of a journal."""
         self.machines: dict[int, Machine] = {}
         self._machine = machine
         self.logs: dict[int, MetadataLog] = {}
@@ -73,7 +73,7 @@ class LogGroup:
         self.settings = settings
 
     async def before_forward_is_answered(self) -> None:
-        """Replaced by tests that hold an answer up."""
+        """Tests replace this to delay a response."""
 
     def is_open(self, sender: int, to: int) -> bool:
         return to in self.logs and sender not in self.cut_off and to not in self.cut_off
@@ -83,7 +83,7 @@ class LogGroup:
             self.logs[to].received(message)
 
     async def start(self, node_id: int) -> MetadataLog:
-        """Start a member on the disk that it had, or on a new one."""
+        """Start a member on its previous disk, or on a new one."""
         disk = self.disks.setdefault(node_id, LossyDisk(node_id))
         if self._machine is not None:
             machine = self._machine()
@@ -128,7 +128,7 @@ class LogGroup:
             await leader.change_members(PromoteLearners((node_id,)))
 
     async def leader(self) -> MetadataLog:
-        """The member that leads and may serve, once there is one."""
+        """Wait for a leader that is ready to serve, and return it."""
         found: list[MetadataLog] = []
 
         def is_there() -> bool:
@@ -142,7 +142,7 @@ class LogGroup:
         return [log for log in self.logs.values() if log.core.leadership is None]
 
     async def agree(self, condition: Callable[[list[bytes]], bool]) -> None:
-        """Wait until all that run have applied the same, and it is as wished."""
+        """Wait until all running members have applied the same commands, and those are as expected."""
 
         def is_same() -> bool:
             applied = [self.journals[node_id].applied for node_id in self.logs]

@@ -1,4 +1,4 @@
-"""Requests as long as a client may send them, made from the declarations: a new API has them by itself."""
+"""Very long requests, generated from the message declarations so that new APIs are covered automatically."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Records, String, Uuid
 from walrusmq.protocol.schema import is_declared, schema_of
 
-#: By the name of a field: what gets a request past its first checks.
+#: Values that get a request past its first checks, by field name.
 _VALUES: dict[str, Any] = {
     "acks": 1,
     "broker_ids": 1,
@@ -40,9 +40,9 @@ _INDEXES = ("partition", "index", "partition_index", "partitions", "partition_in
 
 
 class LongRequests:
-    """Requests of some ``length`` elements, most of them in one array.
+    """Requests with about ``length`` elements, most of them in one array.
 
-    ``topic`` and ``topic_id`` name a topic that there is, and is also the name of everything else.
+    ``topic`` and ``topic_id`` identify an existing topic. Its name is also used for every other name.
     """
 
     def __init__(self, topic: str, topic_id: bytes, length: int) -> None:
@@ -54,7 +54,7 @@ class LongRequests:
         self._count = 0
 
     def of(self, api_key: int, version: int) -> Iterator[tuple[str, Any]]:
-        """One for each array that the request has, by the array's name."""
+        """One request for each array field, keyed by the array's name."""
         request = API_BY_KEY[api_key].request
         arrays = list(_arrays(request, version))
         for path in arrays:
@@ -91,7 +91,7 @@ class LongRequests:
 
 
 def _arrays(cls: type, version: int, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """Where the arrays of a request are."""
+    """The paths to a request's arrays."""
     for field in schema_of(cls).fields:
         if version not in field.versions or version in field.tagged:
             continue

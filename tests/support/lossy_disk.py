@@ -1,8 +1,8 @@
-"""A disk in memory that keeps what was synced and, at a crash, any part of what wasn't.
+"""An in-memory disk. A crash keeps everything that was synced and a random part of the rest.
 
-It stands in for ``walrusmq.segments.files.OsFiles`` as far as the metadata log needs it, fast enough for thousands
-of lives; ``crash_disk`` does the same with real files, for whole nodes. Bytes are kept or lost by the sector, names
-by the call. A failed sync loses pages as Linux does: they count as clean from then on.
+It implements as much of ``walrusmq.segments.files.OsFiles`` as the metadata log needs, and is fast enough for thousands
+of restarts. ``crash_disk`` does the same with real files, for whole nodes. Data is kept or lost per sector, and
+directory changes per call. As on Linux, a failed sync loses pages and marks them clean.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class PowerLoss(BaseException):
 
 
 class Inode:
-    """A file's content: as the cache has it, as the disk has it, and which sectors differ."""
+    """A file's cached content, its content on disk, and the sectors that differ."""
 
     def __init__(self) -> None:
         self.cached = bytearray()
@@ -40,13 +40,13 @@ class Inode:
         self.dirty.clear()
 
     def write_back_some(self, chance: random.Random) -> None:
-        """What the system may do at any time. It only shows where the content is then cut: the cut isn't synced."""
+        """Write back some dirty sectors, as the OS may at any time. This only shows after an unsynced truncation."""
         sectors = {sector for sector in sorted(self.dirty) if chance.random() < 0.5}
         self._keep(sectors, max(len(self.stable), len(self.cached)))
         self.dirty -= sectors
 
     def lose_some(self, chance: random.Random) -> None:
-        """What a failed sync or a crash does: some of the dirty sectors arrive, and perhaps the new size."""
+        """Simulate a failed sync or a crash: persist some of the dirty sectors, and perhaps the new size."""
         low, high = sorted((len(self.stable), len(self.cached)))
         sizes = {low, high, *(start for start in (s * SECTOR_BYTES for s in self.dirty) if low < start < high)}
         size = chance.choice(sorted(sizes))
@@ -65,7 +65,7 @@ class Inode:
 
 
 class LossyDisk:
-    """Every call first asks ``before_call(name)``, which may raise: OSError for a fault, PowerLoss for a crash."""
+    """Every call first runs ``before_call(name)``, which may raise: OSError for a fault, PowerLoss for a crash."""
 
     def __init__(self, seed: int = 0) -> None:
         self.chance = random.Random(seed)
@@ -80,7 +80,7 @@ class LossyDisk:
         self._lock = threading.RLock()
 
     def crash(self) -> None:
-        """Lose what wasn't synced, in part; all descriptors are gone. What is left is what a start finds."""
+        """Lose part of the unsynced data and close all descriptors. The next start finds what is left."""
         changed = {
             path
             for path in self._stable_names.keys() | self.names.keys()
@@ -98,7 +98,7 @@ class LossyDisk:
         self.free_space = None
 
     def kill(self) -> None:
-        """The process dies, the machine lives on: the cache stays, descriptors are closed."""
+        """Simulate a process crash: the cache survives and descriptors are closed."""
         self.open_files.clear()
         self.before_call = lambda name: None
 

@@ -1,4 +1,4 @@
-"""Callers that create and delete topics all the time, one through each node, and note how long any of them waited."""
+"""One caller per node that keeps creating and deleting topics, and records its longest wait."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, Delete
 
 TIMEOUT_MS = 20_000
 PAUSE_S = 0.02
-"""Between two commands of one caller: a steady load, and no busy loop."""
+"""The pause between a caller's commands: a steady load, but not a busy loop."""
 JOIN_S = 60.0
 
 
 class Callers:
-    """At work while it is entered."""
+    """A context manager that runs the callers."""
 
     def __init__(self, addresses: Sequence[str], *, prefix: str, on: Sequence[int] = ()) -> None:
-        """``prefix`` begins the names of the topics, which are placed in turn ``on`` these nodes, if any are named."""
+        """Topic names start with ``prefix``. If ``on`` lists nodes, topics are placed on them round-robin."""
         self.failures: list[str] = []
         """Commands that were refused, or whose outcome is unknown."""
         self.done = 0
         self.longest_gap_s = 0.0
-        """The longest that a command took: so long, from a caller's view, no command went through."""
+        """The duration of the slowest command, which is the longest outage that a caller saw."""
         self._on = on
         self._is_over = threading.Event()
         self._threads = [

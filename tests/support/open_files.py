@@ -1,4 +1,4 @@
-"""The real disk, with an eye on how many files are open."""
+"""The real disk, with a count of open files."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from walrusmq.segments.files import OsFiles
 
 
 class WatchedFiles(OsFiles):
-    """Knows which descriptors are open, and how many were at the most."""
+    """Tracks the open descriptors and their peak count."""
 
     def __init__(self) -> None:
         self.open_now: set[int] = set()

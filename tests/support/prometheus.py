@@ -61,7 +61,7 @@ class Prometheus:
         return values
 
     def panel(self, panel: Any, variables: dict[str, str], times: range) -> list[list[Series]]:
-        """What each query of a panel gives, with the ``name`` that the legend shows."""
+        """The results of a panel's queries, with the ``name`` that the legend shows."""
         answers = []
         for target in panel["targets"]:
             query = Template(target["expr"]).substitute(variables)

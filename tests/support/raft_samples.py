@@ -1,4 +1,4 @@
-"""Messages of Raft, any and some."""
+"""Raft messages for tests: arbitrary ones and fixed samples."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ messages = st.one_of(*map(messages_of, MESSAGE_TYPES))
 
 
 def answer(sender: int, to: int, number: int) -> Message:
-    """A small message that bears a number."""
+    """A small message that carries a number."""
     return AppendResponse(sender=sender, to=to, term=1, is_success=True, index=number, last_index=number, round=0)
 
 

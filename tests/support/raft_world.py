@@ -1,7 +1,7 @@
-"""A group of Raft cores in one place: their network and disks do what a story says, and time passes when it says so.
+"""A group of Raft cores whose network, disks and clock are controlled by a scenario.
 
-Whatever happens that a reader should know is told in `World.events`, a line for each. At each step it is checked that a
-term has one leader at the most, and that no two nodes apply different entries at one index.
+`World.events` gets a line for each notable event. Every step checks that a term has at most one leader, and that no two
+nodes apply different entries at the same index.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ from walrusmq.consensus.raft.types import (
 )
 
 MAX_DELIVERIES = 20_000
-"""Between two lines of a story: cores that talk on without end have a fault."""
+"""The limit per scenario line. Cores that exchange messages forever have a bug."""
 TICK_S = 0.05
 PIECE_BYTES = 8
 """Small, so that a few commands make a snapshot of several pieces."""
 
 
 class Patience(Random):
-    """Draws what the story says: where between the two election times a node loses its patience."""
+    """Replaces randomness: the scenario chooses where in its range a node's election timeout falls."""
 
     share = 0.0
 
@@ -48,7 +48,7 @@ class Patience(Random):
 
 
 class Disk:
-    """What of a node survives a crash."""
+    """The state that survives a node's crash."""
 
     def __init__(self, hard_state: HardState, entries: list[Entry]) -> None:
         self.hard_state = hard_state
@@ -83,7 +83,7 @@ class Machine:
 
 
 class World:
-    """Messages arrive in their order and at once, and disks sync at once, unless a story has it otherwise."""
+    """Messages arrive instantly and in order, and disks sync instantly, unless the scenario says otherwise."""
 
     def __init__(self, voters: list[int], learners: list[int], limits: dict[str, int]) -> None:
         self.now_s = 0.0
@@ -93,7 +93,7 @@ class World:
         self.cuts: set[tuple[int, int]] = set()
         self.to_lose: dict[str, int] = {}
         self.to_spare: dict[str, int] = {}
-        """Messages of a kind that still get through before some are lost."""
+        """How many messages of each kind still get through before losses begin."""
         self.is_doubling = False
         self.is_held = False
         self.network: deque[Message] = deque()
@@ -157,12 +157,12 @@ class World:
         machine.disk.compact(snapshot, core.log.prev_index, core.log.prev_term)
 
     def set_patience(self, node_id: int, share: float) -> None:
-        """How long a node waits, from the least election time (0) to the most (1): from now on, and each time again."""
+        """Set a node's election timeout from now on, between the minimum (0) and the maximum (1)."""
         self.machines[node_id].patience.share = share
         self.core(node_id)._await_election(self.now_s)
 
     def lose_patience(self, node_id: int) -> None:
-        """The node's election comes, while nobody else's clock has gone on."""
+        """Fire the node's election timeout without ticking any other node."""
         core = self.core(node_id)
         self.now_s = max(self.now_s, core._election_s)
         core.tick(self.now_s)
@@ -179,7 +179,7 @@ class World:
             self.settle()
 
     def settle(self) -> None:
-        """Until nobody has anything to do or to say."""
+        """Run until no node has work to do or messages to send."""
         self._hand_out()
         for _ in range(MAX_DELIVERIES):
             if self.is_held or not self.network:
@@ -195,7 +195,7 @@ class World:
             self._look_at(message.to)
 
     def release(self, *, is_backwards: bool) -> None:
-        """What was held arrives, in its order or the last first."""
+        """Deliver the held messages, in order or in reverse."""
         held, self.network = list(self.network), deque()
         self.is_held = False
         self.network.extend(reversed(held) if is_backwards else held)
@@ -218,7 +218,7 @@ class World:
             self.sync(node_id)
 
     def sync(self, node_id: int) -> None:
-        """All that the node has handed out gets onto its disk; then it says what it may say."""
+        """Persist the node's pending writes, then send the messages that were waiting for them."""
         machine, core = self.machines[node_id], self.core(node_id)
         gathered = machine.queue.take()
         if gathered.hard_state is not None:
@@ -259,7 +259,7 @@ class World:
             self.events.append(f"{node_id} applies {told_entry(entry)}")
 
     def _look_at(self, node_id: int) -> None:
-        """Tell what has become of a node."""
+        """Report changes in a node's state."""
         machine, core = self.machines[node_id], self.core(node_id)
         role, term, leader = core.role, core.term, core.leader
         before, machine.seen = machine.seen, (role, term, leader)
@@ -286,7 +286,7 @@ _KINDS = {AppendResponse: "answer", SnapshotPiece: "piece", SnapshotResponse: "p
 
 
 def kind_of(message: Message) -> str:
-    """A message's name in a story."""
+    """A message's name in a scenario."""
     match message:
         case VoteRequest(is_pre=is_pre):
             return "pre-vote-request" if is_pre else "vote-request"
@@ -298,7 +298,7 @@ def kind_of(message: Message) -> str:
 
 
 def told(message: Message) -> str:
-    """A message as a story tells it."""
+    """Format a message for a scenario's output."""
     kind = kind_of(message)
     match message:
         case VoteResponse(is_granted=is_granted):
@@ -317,6 +317,6 @@ def told(message: Message) -> str:
 
 
 def told_entry(entry: Entry) -> str:
-    """An entry as index.term and what it is."""
+    """Format an entry as ``index.term:content``."""
     what = {KIND_NOOP: "no-op", KIND_CONFIGURATION: "members"}.get(entry.kind) or entry.payload.decode()
     return f"{entry.index}.{entry.term}:{what}"

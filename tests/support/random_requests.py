@@ -1,6 +1,6 @@
-"""Requests that make sense to a broker here and there: any API, any version, fields filled by chance.
+"""Random but plausible requests, for any API and version.
 
-Names, ids and batches are mostly such that a request gets beyond the first check; numbers are often extreme.
+Names, ids and batches are usually valid enough to pass the first checks. Numbers are often extreme.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _VALUES = ["1000", "-1", "delete", "compact", "", "1e9"]
 
 
 class RandomRequests:
-    """Makes frames from a seed. ``topic_id`` is that of the topic ``t``, which the broker has and shall keep."""
+    """Generates frames from a seed. ``topic_id`` is the id of topic ``t``, which exists and must not be deleted."""
 
     def __init__(self, topic_id: bytes) -> None:
         self._topic_id = topic_id

@@ -1,4 +1,4 @@
-"""Requests as they go over the wire, one blocking socket: for what no client library would send."""
+"""Raw requests over a blocking socket, for things that no client library would send."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class RawClient:
         return self._receive_exactly(size)
 
     def is_closed_by_peer(self) -> bool:
-        """Wait until the broker closes the connection: True; False if it sends something instead."""
+        """Wait until the broker closes the connection. Return False if it sends something instead."""
         try:
             return self.socket.recv(1) == b""
         except ConnectionResetError:

@@ -20,7 +20,7 @@ from walrusmq.protocol.schema import schema_of
 
 
 class RawDialer:
-    """A connection to a node, by whoever a test wants it to be from."""
+    """A connection to a node, with any identity that the test chooses."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -65,7 +65,7 @@ class RawDialer:
     async def greet(
         self, me: Identity | None = None, *, purpose: Purpose = Purpose.CONTROL, secret: str | None = None
     ) -> DialerHello:
-        """Say hello to whoever listens. Raises HelloRefused."""
+        """Say hello to the listening node. Raises HelloRefused."""
         hello = dialer(me or identity(1), purpose=purpose, expected=-1, secret=secret)
         frame: bytes | None = hello.start()
         while frame is not None:
@@ -75,7 +75,7 @@ class RawDialer:
 
 
 class Manner(Enum):
-    """How a raw acceptor treats those who connect."""
+    """How a raw acceptor treats incoming connections."""
 
     MUTE = "never says anything"
     GREETS = "answers hellos, reads on, and says nothing more"
@@ -84,7 +84,7 @@ class Manner(Enum):
 
 
 class RawAcceptor:
-    """Node 2, or what is left of it."""
+    """A stand-in for node 2 that can misbehave."""
 
     def __init__(self, manner: Manner) -> None:
         self.manner = manner

@@ -1,4 +1,4 @@
-"""What a consumer finds, over the wire: every record with its offset."""
+"""Reads records and their offsets over the wire, as a consumer would."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Found = list[tuple[int, bytes | None]]
 
 
 def only_partition(answer: Any) -> Any:
-    """The one partition of a Produce, Fetch or ListOffsets answer about one."""
+    """The only partition in a Produce, Fetch or ListOffsets response."""
     (topic,) = answer.responses if hasattr(answer, "responses") else answer.topics
     (part,) = getattr(topic, "partition_responses", None) or topic.partitions
     return part
@@ -30,7 +30,7 @@ def found_in(data: Any) -> Found:
 
 
 async def read_all(wire: Wire, topic: str, *, partition: int = 0, offset: int = 0, max_bytes: int = 1 << 20) -> Found:
-    """Every record from ``offset`` to the high watermark; none comes twice, and offsets only grow."""
+    """Every record from ``offset`` to the high watermark. Offsets must strictly increase."""
     found: Found = []
     while True:
         request = fetch(topic, offset, partition=partition, partition_max_bytes=max_bytes)
@@ -48,7 +48,7 @@ async def read_all(wire: Wire, topic: str, *, partition: int = 0, offset: int = 
 async def read_compacted(
     wire: Wire, topic: str, *, partition: int = 0, offset: int = 0, max_wait_ms: int = 0
 ) -> list[Record]:
-    """Every record from ``offset`` to the high watermark of a log that has gaps; offsets only grow.
+    """Every record from ``offset`` to the high watermark of a log that has gaps. Offsets must increase.
 
     Segments that other nodes hold take ``max_wait_ms`` at most.
     """

@@ -1,4 +1,4 @@
-"""Records of every shape that a client may send, and the check that they come back as they went."""
+"""Records of every shape that a client may send, and a check that they come back unchanged."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LARGE_VALUE_BYTES = 900_000
 
 
 class Sample(NamedTuple):
-    """One record as a client hands it in."""
+    """A record to produce."""
 
     key: bytes | None
     value: bytes | None
@@ -19,16 +19,16 @@ class Sample(NamedTuple):
 
 
 class Received(NamedTuple):
-    """One record as a client hands it out."""
+    """A consumed record."""
 
     offset: int
     record: Sample
 
 
 def samples(count: int, *, large: int = 2) -> list[Sample]:
-    """``count`` records: keys or values null, empty and full, some headers, ``large`` values of 900 KB among them.
+    """``count`` records with null, empty and ordinary keys and values, some headers, and ``large`` 900 KB values.
 
-    None has neither key nor value, which some clients refuse to send.
+    Every record has a key or a value, because some clients refuse to send one with neither.
     """
     records = [_sample(number) for number in range(count)]
     for index in range(large):
@@ -45,7 +45,7 @@ def _sample(number: int) -> Sample:
 
 
 def check_same(received: Iterable[Received], sent: Sequence[Sample], first_offset: int = 0) -> None:
-    """Every record of ``sent``, once, in order, at consecutive offsets, byte for byte."""
+    """Check that every record of ``sent`` arrived once, in order, at consecutive offsets, byte for byte."""
     received = list(received)
     assert [each.offset for each in received] == list(range(first_offset, first_offset + len(sent)))
     for each, record in zip(received, sent, strict=True):

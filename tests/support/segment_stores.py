@@ -1,6 +1,4 @@
-"""Stores and partitions for tests of segments: batches as producers send them, a clock that stands, a chain that the
-test keeps in place of the cluster image.
-"""
+"""Stores and partitions for segment tests, with batches, a manual clock and a stand-in for the cluster image."""
 
 from __future__ import annotations
 
@@ -35,7 +33,7 @@ def in_loop(test: Callable[..., Coroutine[None, None, None]]) -> Callable[..., N
 
 
 class StillClock:
-    """Stands until it is moved."""
+    """A clock that only advances when a test moves it."""
 
     def __init__(self, now_ms: int = NOW_MS) -> None:
         self.ms = now_ms
@@ -98,7 +96,7 @@ def append(partition: Partition, *values: bytes | str, now_ms: int = NOW_MS, **o
 
 
 async def acknowledged(partition: Partition, end_offset: int) -> KafkaError | None:
-    """Wait until all up to `end_offset` is acknowledged, or never will be."""
+    """Wait until everything up to `end_offset` is acknowledged, or never will be."""
     done: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     partition.when_acknowledged(end_offset, done.set_result)
     return await asyncio.wait_for(done, 30)
@@ -122,7 +120,7 @@ async def roll(partition: Partition, image: Image, *, leader_epoch: int | None =
 
 
 async def removals_done(store: SegmentStore) -> None:
-    """Return once the files are gone that were to be removed at once."""
+    """Wait until the files that are due for immediate removal are gone."""
     await store.background.run(lambda: None)
     await store.shared.removals._background.run(lambda: None)
 
@@ -144,7 +142,7 @@ def read_batches(partition: Partition, offset: int, max_bytes: int = 1 << 20) ->
 
 
 def read_all(partition: Partition, max_bytes: int = 1 << 20) -> list[Record]:
-    """All records that a consumer sees who begins at the log's start."""
+    """All records that a consumer sees from the start of the log."""
     records: list[Record] = []
     offset = partition.log_start_offset
     while found := read_batches(partition, offset, max_bytes):

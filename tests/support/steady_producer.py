@@ -1,4 +1,4 @@
-"""A producer that goes on through a broker's deaths: idempotent, patient, and told when each record is acknowledged."""
+"""An idempotent producer that keeps retrying through broker crashes and reports each acknowledgement."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PERSISTENT: dict[str, str | int | float | bool] = {
 
 
 class SteadyProducer(ABC):
-    """Sends what ``send_next`` of a subclass sends, to partition 0 of one topic."""
+    """Produces to partition 0 of one topic. A subclass supplies the records in ``send_next``."""
 
     def __init__(self, bootstrap: str, topic: str, **config: str | int | float | bool) -> None:
         named = {name.replace("_", "."): value for name, value in config.items()}
@@ -38,7 +38,7 @@ class SteadyProducer(ABC):
     def send(
         self, value: bytes | None, on_offset: Callable[[int], None], *, key: bytes | None = None, timestamp: int = 0
     ) -> None:
-        """Send a record; ``on_offset`` is told where it was acknowledged. A ``timestamp`` of 0: now."""
+        """Send a record. ``on_offset`` is called with its acknowledged offset. A ``timestamp`` of 0 means now."""
 
         def delivered(error: KafkaError | None, message: Message) -> None:
             assert error is None, str(error)
@@ -51,7 +51,7 @@ class SteadyProducer(ABC):
         self._producer.produce(self._topic, value, key, partition=0, timestamp=timestamp, on_delivery=delivered)
 
     def send_until(self, is_enough: Callable[[], bool]) -> None:
-        """Send and take acknowledgements until ``is_enough``."""
+        """Send and collect acknowledgements until ``is_enough``."""
         while not is_enough():
             if self.sent - self.acknowledged < MAX_UNACKNOWLEDGED:
                 self.send_next()
@@ -60,5 +60,5 @@ class SteadyProducer(ABC):
                 self._producer.poll(0.001)
 
     def finish(self) -> None:
-        """All that was sent is acknowledged."""
+        """Wait until every record is acknowledged."""
         assert self._producer.flush(FLUSH_S) == 0

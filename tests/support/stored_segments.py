@@ -1,4 +1,4 @@
-"""What lies in a data folder: the chain that the metadata log knows, held against the bytes in the files."""
+"""Checks a data folder: the segment chain in the metadata log must match the bytes in the files."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from walrusmq.protocol.records.scan import scan_verified
 
 
 def partition_image(data: Path, topic: str) -> PartitionImage:
-    """The image of partition 0 of ``topic``, by a node that is started on the stopped data folder."""
+    """The image of partition 0 of ``topic``, read by starting a node on the unused data folder."""
 
     async def look() -> PartitionImage:
         addresses = dict.fromkeys(("listen", "internal.listen", "http.listen"), "127.0.0.1:0")
@@ -28,7 +28,7 @@ def partition_image(data: Path, topic: str) -> PartitionImage:
 
 
 def partition_folder(data: Path, topic: str) -> Path:
-    """The folder of partition 0 of ``topic``; the name stands in a small file in it."""
+    """The folder of partition 0 of ``topic``, found by the small file that holds the topic's name."""
     for folder in (data / "topics").iterdir():
         if folder.name.endswith("-0") and any(
             topic.encode() in file.read_bytes() for file in folder.iterdir() if not file.stem.isdigit()
@@ -50,7 +50,7 @@ def written(log: Path) -> tuple[int, int, int]:
 
 
 def check_chain(data: Path, topic: str, entries: int) -> int:
-    """Hold the sealed facts to the files; ``entries`` is what was acknowledged. Returns the number of segments."""
+    """Check the sealed segments against the files and the acknowledged ``entries``. Return the segment count."""
     image = partition_image(data, topic)
     folder = partition_folder(data, topic)
     expected_offset = 0

@@ -1,4 +1,4 @@
-"""Nodes that consist of a transport and remember what they were sent, on real sockets."""
+"""Minimal nodes on real sockets: each is a transport that records what it receives."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ QUICK = TransportTimes(
     reconnect_most_ms=50,
     id_taken_ms=500,
 )
-"""A machine that is busy with other tests may hold up a node for 100 ms, but not for these."""
+"""Short timeouts, but longer than the 100 ms for which a busy machine may stall a node."""
 
 
 class Node:
-    """A transport with its receiver. ``serve`` is what it does with a request."""
+    """A transport with its receiver. ``serve`` handles requests."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class Node:
         await self.transport.stop()
 
     async def restart(self, *, start_id: bytes) -> None:
-        """Stop, and live again at the same address as another process would."""
+        """Stop, then start again at the same address, as a new process would."""
         await self.stop()
         self._me = identity(self.id, start_id=start_id)
         self.transport = self._make(self.address)
@@ -78,7 +78,7 @@ class Node:
         self.meet(self._peers)
 
     def meet(self, peers: dict[int, Address]) -> None:
-        """Dial these nodes, in later lives too."""
+        """Dial these nodes, now and after restarts."""
         self._peers = peers
         self.transport.set_peers(peers)
 
@@ -117,7 +117,7 @@ def acquaint(*nodes: Node) -> None:
 
 
 def are_linked(*nodes: Node) -> bool:
-    """Whether each has all its connections to each other."""
+    """Whether all connections between the nodes are up."""
     return all(
         one.transport.is_up(other.id, purpose)
         for one in nodes

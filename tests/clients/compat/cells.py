@@ -1,4 +1,4 @@
-"""Cells of the table, measured in the background some at a time: programs mostly wait."""
+"""Measures the table's cells in the background. Several run at a time, because the programs mostly wait."""
 
 from __future__ import annotations
 
@@ -14,36 +14,36 @@ PROGRAMS_AT_ONCE = 3
 
 
 class Cell(NamedTuple):
-    """A client and a feature, by the names that the table has, and the place among the nodes where counting begins."""
+    """A client and a feature, as the table names them, and an offset into the list of nodes."""
 
     name: str
     feature: str
     first_node: int = 0
 
     def bootstrap(self, addresses: Sequence[str]) -> str:
-        """The node that the client is told of: another one in the next column, so that each client meets each node."""
+        """The node to bootstrap from. It changes from column to column, so that every client uses every node."""
         place = list(CLIENTS).index(self.name) + list(FEATURES).index(self.feature) + self.first_node
         return addresses[place % len(addresses)]
 
 
 class Cells:
-    """Measures what it is asked to begin, in that order; left, it waits for what runs and drops the rest."""
+    """Measures cells in the order they are queued. On exit, it waits for running cells and drops the rest."""
 
     def __init__(self, workshop: Workshop, addresses: Sequence[str]) -> None:
-        """``addresses`` of the nodes, for clients."""
+        """``addresses`` are the nodes' client addresses."""
         self._workshop = workshop
         self._addresses = addresses
         self._pool = ThreadPoolExecutor(PROGRAMS_AT_ONCE)
         self._running: dict[Cell, Future[Outcome]] = {}
 
     def begin(self, cell: Cell) -> None:
-        """Have it measured. Raises NotHere for a client that can't run here."""
+        """Queue a cell. Raises NotHere for a client that can't run here."""
         command = self._workshop.command(CLIENTS[cell.name])
         bootstrap = cell.bootstrap(self._addresses)
         self._running[cell] = self._pool.submit(measured, command, bootstrap, cell.feature)
 
     def begin_all(self, cells: Sequence[Cell]) -> dict[str, str]:
-        """Have all measured but those of clients that can't run here; gives the reason for each of these."""
+        """Queue the cells of all clients that can run here. Return the reason for each client that can't."""
         absent: dict[str, str] = {}
         for cell in cells:
             try:
@@ -53,7 +53,7 @@ class Cells:
         return absent
 
     def outcome(self, cell: Cell) -> Outcome:
-        """What came of a cell that was begun."""
+        """The outcome of a queued cell."""
         return self._running[cell].result()
 
     def __enter__(self) -> Cells:

@@ -1,4 +1,4 @@
-"""The programs that run the scenarios, one for each client: how they are built, and what a run of one gives."""
+"""Builds and runs the scenario programs, one for each client."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pathlib import Path
 from clients.compat.scenarios import MISSING, NOT_IN_CLIENT, PASSED
 
 FOLDER = Path(__file__).parent
-#: A scenario waits up to 30 s for each thing; a healthy one takes a few seconds in all.
+#:  A scenario waits up to 30 s for each step. A healthy one takes a few seconds in total.
 RUN_TIMEOUT_S = 100
 #: Fetching and compiling everything for the first time took 75 s (Go) on two cores.
 BUILD_TIMEOUT_S = 600
@@ -28,7 +28,7 @@ ENVIRONMENT = dict(os.environ)
 
 
 class NotHere(Exception):
-    """The client's toolchain, or the registry of its packages, isn't here."""
+    """The client's toolchain or package registry isn't available."""
 
 
 class Verdict(Enum):
@@ -41,7 +41,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a program said of a feature: ``remark`` is what is missing, what the client hasn't, or the calls made."""
+    """The result for one feature. ``remark`` says what the broker or client lacks, or lists the calls made."""
 
     verdict: Verdict
     remark: str
@@ -49,7 +49,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """A row of the table. ``toolchain`` is the folder beside this one that builds its program; empty for Python's."""
+    """A table row. ``toolchain`` is the sibling folder that builds its program, or empty for Python clients."""
 
     name: str
     version: Callable[[], str]
@@ -104,16 +104,16 @@ CLIENTS = {
 
 
 class Workshop:
-    """Builds what has to be built, once for each toolchain, under ``folder``; nothing is left in the sources.
+    """Builds the programs under ``folder``, once per toolchain, and leaves the source tree clean.
 
-    Several processes may share the folder: one builds, the others wait for it.
+    Several processes may share the folder: one builds while the others wait.
     """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder.resolve()
 
     def command(self, client: Client) -> list[str]:
-        """What runs the client's program. NotHere where it can't; RuntimeError for what doesn't compile."""
+        """The command for the client's program. Raises NotHere if it can't run, RuntimeError if it won't compile."""
         client.version()
         if not client.toolchain:
             return [sys.executable, str(FOLDER / client.program)]
@@ -146,7 +146,7 @@ class Workshop:
 
 
 def measured(command: list[str], bootstrap: str, *feature: str) -> Outcome:
-    """Run a program, and say what came of it. A run without an end is what's missing, too.
+    """Run a program and return its outcome. A timeout counts as a missing feature.
 
     ``feature`` is one word, or ``read``, a topic and the number of its records (see `read_numbers`).
     """

@@ -1,7 +1,7 @@
-"""What an application does with Kafka, as scenarios over any client: ``python with_CLIENT.py BOOTSTRAP FEATURE``.
+"""Typical uses of Kafka, as scenarios for any client: ``python with_CLIENT.py BOOTSTRAP FEATURE``.
 
-The status is 0 for a pass, 1 for what is missing in the broker, and 3 where the client itself hasn't the feature; a
-line on stdout says what. A pass of ``admin`` prints the names of the calls.
+The exit status is 0 for a pass, 1 if the broker lacks something, and 3 if the client lacks the feature. A line on
+stdout gives the details. When ``admin`` passes, it prints the names of the calls.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-#: Bound on everything that is waited for.
+#: The timeout for every wait.
 PATIENCE_S = 30.0
-#: How long a member waits for records in one turn, where its thread reads them.
+#: How long one poll waits for records from a member's reader thread.
 TURN_S = 0.1
-#: Milliseconds of the epoch from which records are stamped, a second apart: well within any limit on timestamps.
+#: The first record's timestamp (ms). Later ones are a second apart, well within any limit on timestamps.
 FIRST_TIMESTAMP_MS = int(time.time() * 1000) - 3_600_000
 #: From subscribing to a group's first record. Kafka's default of group.initial.rebalance.delay.ms is 3 s.
 FIRST_RECORD_S = 2.0
-#: Groups that may be tried for that: what takes long on a machine that is busy with others doesn't three times.
+#: How many groups may try. A busy machine can slow down one attempt, but rarely all three.
 FIRST_RECORD_TRIES = 3
-#: For a limit of a broker's, without an effect on what other programs do there.
+#: A value for a broker limit that doesn't affect the other programs.
 HUGE = str(1 << 50)
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RECORDS = 200
 GROUP_PARTITIONS = 6
 #: Records that are sent in each phase of a group's life.
 PHASE_RECORDS = 120
-#: Times that a group of 1, 3 and then 2 members may rebalance; each may bring what wasn't committed again.
+#: How often a group of 1, 3 and then 2 members may rebalance. Each rebalance may redeliver uncommitted records.
 MAX_REBALANCES = 6
 
 PASSED, MISSING, NOT_IN_CLIENT = 0, 1, 3
@@ -56,9 +56,9 @@ class Record:
 
 
 class Member(ABC):
-    """A consumer in a group; ``owned`` are its partitions now, ``lost`` those that were ever taken from it.
+    """A consumer in a group. ``owned`` has its current partitions, and ``lost`` all that were ever revoked.
 
-    The sets are replaced, not changed: a client's thread may tell of partitions while another looks at them.
+    The sets are replaced, never mutated, because a client thread may update them while another thread reads them.
     """
 
     def __init__(self) -> None:
@@ -68,15 +68,15 @@ class Member(ABC):
 
     @abstractmethod
     def poll(self) -> list[Record]:
-        """What has come; waits a fraction of a second."""
+        """Return the new records. Waits a fraction of a second."""
 
     @abstractmethod
     def commit(self) -> None:
-        """Commit the position after the last record that was polled, unless `poll` gives only what is committed."""
+        """Commit the position after the last polled record, unless `poll` only returns committed records."""
 
     @abstractmethod
     def close(self) -> None:
-        """Leave the group (a static member only goes away)."""
+        """Leave the group (a static member just disconnects)."""
 
     def gains(self, partitions: Iterable[int]) -> None:
         """To be called by the client's listener."""
@@ -91,7 +91,7 @@ class Member(ABC):
 
 
 class Client(ABC):
-    """What the scenarios ask of a client."""
+    """The client interface that the scenarios use."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
@@ -104,7 +104,7 @@ class Client(ABC):
     def produce(
         self, topic: str, partition: int, values: Sequence[bytes], codec: str = "none", first_timestamp_ms: int = 0
     ) -> None:
-        """Send all with acks=all and wait for the answers; timestamps a second apart, unless the first is 0."""
+        """Send with acks=all and wait for the responses. Timestamps are a second apart, unless the first is 0."""
 
     @abstractmethod
     def member(self, group: str, topic: str, instance: str | None = None, is_cooperative: bool = False) -> Member:
@@ -120,11 +120,11 @@ class Client(ABC):
 
     @abstractmethod
     def lag(self, group: str, topic: str) -> int:
-        """End offset of partition 0 less what the group has committed, by admin calls."""
+        """The end offset of partition 0 minus the group's committed offset, from admin calls."""
 
     @abstractmethod
     def admin_calls(self, topic: str, group: str) -> dict[str, Callable[[], object]]:
-        """The client's admin calls in the order to be made, each raising when it didn't do what it should.
+        """The client's admin calls in order. Each raises an error if its result is wrong.
 
         The topic has one partition with records, the group a committed offset and no members.
         """
@@ -136,13 +136,13 @@ def new_name(prefix: str) -> str:
 
 
 def require(holds: bool, missing: str) -> None:
-    """Missing, unless it holds."""
+    """Raise Missing unless the condition holds."""
     if not holds:
         raise Missing(missing)
 
 
 def until(condition: Callable[[], bool], turn: Callable[[], object], what: str) -> None:
-    """Turn until the condition holds; Missing with ``what`` when it takes too long."""
+    """Poll until the condition holds. Raises Missing with ``what`` on timeout."""
     deadline = time.monotonic() + PATIENCE_S
     while not condition():
         require(time.monotonic() < deadline, f"not within {PATIENCE_S:.0f} s: {what}")
@@ -150,7 +150,7 @@ def until(condition: Callable[[], bool], turn: Callable[[], object], what: str) 
 
 
 def drained(records: queue.Queue[Record]) -> list[Record]:
-    """What another thread has read by now; waits a fraction of a second for the first."""
+    """The records that another thread has read so far. Waits a fraction of a second for the first."""
     taken = []
     try:
         taken.append(records.get(timeout=TURN_S))
@@ -165,7 +165,7 @@ def numbered(start: int, count: int) -> list[bytes]:
 
 
 def with_codec(client: Client, codec: str) -> None:
-    """Records that were compressed come back."""
+    """Compressed records can be read back."""
     topic = new_name("codec")
     client.create_topic(topic, 1)
     values = numbered(0, RECORDS)
@@ -174,7 +174,7 @@ def with_codec(client: Client, codec: str) -> None:
 
 
 def first(client: Client) -> None:
-    """A new group's first record comes soon after it subscribes; the topic is there before."""
+    """A new group gets its first record soon after it subscribes to an existing topic."""
     took_s = FIRST_RECORD_S
     for _ in range(FIRST_RECORD_TRIES):
         party = Party(client, 1)
@@ -191,7 +191,7 @@ def first(client: Client) -> None:
 
 
 class Party:
-    """The members of one group, polled in turns, and all that they have read."""
+    """The members of one group, polled in turn, and the records that they have read."""
 
     def __init__(self, client: Client, partitions: int) -> None:
         self.client = client
@@ -246,7 +246,7 @@ class Party:
 
 
 def groups(client: Client) -> None:
-    """1, then 3, then 2 members: nothing is lost, what was committed doesn't come again, nor the rest too often."""
+    """1, then 3, then 2 members. Nothing is lost, and only uncommitted records are redelivered, within a limit."""
     party = Party(client, GROUP_PARTITIONS)
     party.joins()
     party.sends(PHASE_RECORDS)
@@ -272,7 +272,7 @@ def groups(client: Client) -> None:
 
 
 def static(client: Client) -> None:
-    """A static member that restarts in its session gets its partitions back; the other feels nothing (KIP-345)."""
+    """A static member that restarts within its session keeps its partitions. The other is unaffected (KIP-345)."""
     party = Party(client, 4)
     stays = party.joins("stays")
     party.settles()
@@ -292,7 +292,7 @@ def static(client: Client) -> None:
 
 
 def cooperative(client: Client) -> None:
-    """When a second member joins, the first goes on with the partitions that it keeps (KIP-429)."""
+    """When a second member joins, the first continues to read the partitions that it keeps (KIP-429)."""
     party = Party(client, 4)
     first = party.joins(is_cooperative=True)
     party.settles()
@@ -307,7 +307,7 @@ def cooperative(client: Client) -> None:
 
 
 def restart(client: Client) -> None:
-    """A consumer that comes back goes on behind what it committed."""
+    """A restarted consumer resumes from its committed offset."""
     party = Party(client, 1)
     party.joins()
     party.sends(40)
@@ -344,7 +344,7 @@ def times(client: Client) -> None:
 
 
 def with_committed_offset(client: Client, party: Party, count: int) -> None:
-    """Have the party's group commit ``count`` in partition 0, and end."""
+    """Have the party's group commit ``count`` in partition 0, then close."""
     party.joins()
     party.sends(count)
     party.reads_all()
@@ -367,7 +367,7 @@ def admin(client: Client) -> None:
 
 
 def lag(client: Client) -> None:
-    """What a group has still to read."""
+    """How many records a group has left to read."""
     party = Party(client, 1)
     with_committed_offset(client, party, 20)
     party.sends(15)
@@ -382,14 +382,14 @@ FEATURES: dict[str, Callable[[Client], None]] = {
 
 
 def read_numbers(client: Client, topic: str, count: int) -> None:
-    """Read a topic that others have made: partition 0 must hold the numbers from 0 on, each at its own offset."""
+    """Read an existing topic. Partition 0 must hold the numbers from 0 up, each at the offset that equals it."""
     found = [(each.offset, each.value) for each in client.read(topic, 0, count)]
     wrong = next((each for each in enumerate(found) if each[1] != (each[0], b"%d" % each[0])), "nothing")
     require(found == [(number, b"%d" % number) for number in range(count)], f"{len(found)} read, first wrong: {wrong}")
 
 
 def run(client_type: Callable[[str], Client]) -> None:
-    """Run the feature that the command line names, and end with its status. Or ``read TOPIC COUNT``."""
+    """Run the feature named on the command line, or ``read TOPIC COUNT``, and exit with its status."""
     bootstrap, feature, *more = sys.argv[1:] if len(sys.argv) > 2 else ("", "")
     if feature not in FEATURES and (feature != "read" or len(more) != 2):
         sys.exit(f"usage: {sys.argv[0]} BOOTSTRAP {{{','.join(FEATURES)}}}")

@@ -1,8 +1,8 @@
-"""The table of clients and features in compatibility.md, measured: ``PYTHONPATH=tests python -m clients.compat.table``.
+"""Measures the client table in compatibility.md: ``PYTHONPATH=tests python -m clients.compat.table``.
 
-Runs each client's program against a broker of the installed ``walrusmq`` (``--nodes N``: a cluster of so many) and
-prints the table. The status is 1 when something is worse than the page says. ``--write`` puts the table into the page.
-What can't run here keeps its row.
+Runs each client's program against the installed ``walrusmq`` (a cluster with ``--nodes N``) and prints the table. The
+exit status is 1 if any result is worse than the page says. ``--write`` updates the page. A client that can't run here
+keeps its old row.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def cells(line: str) -> list[str]:
 
 
 def documented(page: str) -> Table:
-    """The table that stands in a page."""
+    """Parse the table in a page."""
     block = BLOCK.search(page)
     assert block, "the page has no place for the table"
     table: Table = {}
@@ -63,7 +63,7 @@ def documented(page: str) -> Table:
 
 
 def rendered(table: Table) -> str:
-    """The table as it stands in the page, with the remarks below."""
+    """Format the table for the page, with the remarks below it."""
     lines = [["client", "version", *FEATURES], ["---"] * (2 + len(FEATURES))]
     lines += [[name, row.version, *(row.verdicts[feature] for feature in FEATURES)] for name, row in table.items()]
     remarks = [
@@ -76,12 +76,12 @@ def rendered(table: Table) -> str:
 
 
 def renewed(page: str, table: Table) -> str:
-    """The page with the table in its place."""
+    """The page with its table replaced."""
     return BLOCK.sub(lambda block: f"{block[1]}\n{rendered(table)}\n{block[2]}", page)
 
 
 def worse(before: Table, now: Table) -> list[str]:
-    """What passed before and doesn't now, in words."""
+    """Describe each cell that used to pass and no longer does."""
     return [
         f"{name}, {feature}: {row.verdicts[feature]} ({row.remarks.get(feature, 'no remark')})"
         for name, row in now.items()
@@ -105,7 +105,7 @@ def measure_all(addresses: Sequence[str], workshop: Workshop) -> tuple[Table, di
 
 
 def with_absent_rows(table: Table, before: Table) -> Table:
-    """All rows in the order of the clients; those that weren't measured as they were."""
+    """All rows, in client order. Clients that weren't measured keep their old rows."""
     return {name: row for name in CLIENTS if (row := table.get(name) or before.get(name)) is not None}
 
 

@@ -1,4 +1,4 @@
-"""The scenarios with aiokafka, its loop turned from outside."""
+"""The scenarios with aiokafka. Synchronous code drives its event loop."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LOOP = asyncio.new_event_loop()
 
 
 def wait(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    """Turn the loop until the coroutine ends."""
+    """Run the loop until the coroutine finishes."""
     return LOOP.run_until_complete(asyncio.wait_for(coroutine, PATIENCE_S))
 
 
@@ -64,7 +64,7 @@ class AioMember(Member):
         try:
             wait(self._consumer.commit())
         except (CommitFailedError, IllegalStateError):
-            return  # a rebalance that the member learns of by its commit: what isn't committed comes again
+            return  # the commit ran into a rebalance, so uncommitted records will be redelivered
 
     def close(self) -> None:
         wait(self._consumer.stop())

@@ -68,7 +68,7 @@ class ConfluentMember(Member):
         try:
             self._consumer.commit(asynchronous=False)
         except KafkaException as error:
-            # a rebalance that the member learns of by its commit: what isn't committed comes again
+            # the commit ran into a rebalance, so uncommitted records will be redelivered
             if error.args[0].code() not in (
                 KafkaError.REBALANCE_IN_PROGRESS,
                 KafkaError.ILLEGAL_GENERATION,

@@ -46,7 +46,7 @@ def commit(consumer: KafkaConsumer) -> None:
     try:
         consumer.commit()
     except (CommitFailedError, RebalanceInProgressError):
-        return  # a rebalance that the member learns of by its commit: what isn't committed comes again
+        return  # the commit ran into a rebalance, so uncommitted records will be redelivered
 
 
 class Listener(ConsumerRebalanceListener):  # type: ignore[misc]

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from scenarios import PATIENCE_S, Client, Member, NotInClient, Record, drained, require, run
 
 KCAT = shutil.which("kcat") or "kcat"
-#: kcat prints records so, and so it tells of rebalances.
+#: The formats in which kcat prints records and rebalances.
 FORMAT = "%p %o %s\n"
 RECORD = re.compile(rb"(\d+) (\d+) (.*)")
 REBALANCED = re.compile(rb"% Group \S+ rebalanced.*?: (?:incremental )?(assign|revoke)\w*(.*)")
@@ -65,7 +65,7 @@ class KcatMember(Member):
         return drained(self._records)
 
     def commit(self) -> None:
-        """kcat commits by its own clock, and at its end."""
+        """Do nothing: kcat commits periodically and on exit."""
 
     def close(self) -> None:
         self._process.send_signal(signal.SIGTERM)
@@ -81,7 +81,7 @@ class KcatClient(Client):
         return done.stdout
 
     def create_topic(self, topic: str, partitions: int) -> None:
-        """kcat can't: confluent-kafka stands in."""
+        """kcat can't create topics, so confluent-kafka does it."""
         from confluent_kafka.admin import AdminClient, NewTopic
 
         admin = AdminClient({"bootstrap.servers": self.bootstrap})

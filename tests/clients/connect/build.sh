@@ -1,5 +1,5 @@
 #!/bin/sh
-# Build FOLDER/connect, which runs a distributed worker: build.sh FOLDER. The status is 3 where Connect can't be had.
+# Build FOLDER/connect, which runs a distributed worker: build.sh FOLDER. Exits with 3 if Connect can't be downloaded.
 set -eu
 cd "$(dirname "$0")"
 

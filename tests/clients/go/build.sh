@@ -1,5 +1,5 @@
 #!/bin/sh
-# Build FOLDER/franz-go and FOLDER/sarama: build.sh FOLDER. The status is 3 where their modules can't be had.
+# Build FOLDER/franz-go and FOLDER/sarama: build.sh FOLDER. Exits with 3 if their modules can't be downloaded.
 set -eu
 cd "$(dirname "$0")"
 go mod download >&2 || exit 3

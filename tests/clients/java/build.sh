@@ -1,5 +1,5 @@
 #!/bin/sh
-# Build FOLDER/java-4.4 and FOLDER/java-2.1: build.sh FOLDER. The status is 3 where the clients can't be had.
+# Build FOLDER/java-4.4 and FOLDER/java-2.1: build.sh FOLDER. Exits with 3 if the clients can't be downloaded.
 set -eu
 cd "$(dirname "$0")"
 

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Build FOLDER/kafkajs: build.sh FOLDER. The status is 3 where its packages can't be had.
+# Build FOLDER/kafkajs: build.sh FOLDER. Exits with 3 if its packages can't be downloaded.
 set -eu
 cd "$(dirname "$0")"
 mkdir -p "$1/node"

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Build FOLDER/kafka-tools, which runs Kafka's own command line tools: build.sh FOLDER. The status is 3 where they can't be had.
+# Build FOLDER/kafka-tools, which runs Kafka's own command line tools: build.sh FOLDER. Exits with 3 if they can't be
+# downloaded.
 set -eu
 cd "$(dirname "$0")"
 home=$1/kafka-tools.d
