@@ -53,9 +53,7 @@ def watermarks(broker: BrokerProcess, topic: str) -> tuple[int, int]:
     return low, high
 
 
-def test_confluent_kafka_adds_partitions(
-    broker: BrokerProcess, topic: str, confluent: AdminClient
-) -> None:
+def test_confluent_kafka_adds_partitions(broker: BrokerProcess, topic: str, confluent: AdminClient) -> None:
     confluent.create_partitions([NewPartitions(topic, 4)])[topic].result(TIMEOUT_S)
     assert len(confluent.list_topics(topic, TIMEOUT_S).topics[topic].partitions) == 4
     with pytest.raises(KafkaException) as refused:

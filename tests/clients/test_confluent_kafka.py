@@ -14,9 +14,7 @@ PATIENCE_S = 20.0
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_idempotent_records_round_trip_with_every_codec(
-    broker: BrokerProcess, topic: str, codec: str
-) -> None:
+def test_idempotent_records_round_trip_with_every_codec(broker: BrokerProcess, topic: str, codec: str) -> None:
     sent = samples(RECORDS)
     offsets = produce(broker.bootstrap, topic, sent, compression_type=codec, enable_idempotence=True)
     assert offsets == list(range(RECORDS))

@@ -42,9 +42,7 @@ def consume(bootstrap: str, topic: str, count: int) -> list[Received]:
 
 @pytest.mark.parametrize("codec", [None, "gzip", "lz4", "snappy", "zstd"])
 @pytest.mark.usefixtures("rolls_over")
-def test_records_round_trip_with_every_codec(
-    broker: BrokerProcess, topic: str, codec: str | None
-) -> None:
+def test_records_round_trip_with_every_codec(broker: BrokerProcess, topic: str, codec: str | None) -> None:
     sent = samples(RECORDS)
     assert produce(broker.bootstrap, topic, sent, compression_type=codec) == list(range(RECORDS))
     check_same(consume(broker.bootstrap, topic, RECORDS), sent)

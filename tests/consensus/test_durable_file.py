@@ -1,4 +1,4 @@
-"""Files that are there whole or not at all, and what is built on them: hard state and snapshots."""
+"""Atomic file writes, which the hard state and snapshots are built on."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_crash_at_any_call_leaves_the_old_content_or_the_new(seed: int) -> Non
         return
 
 
-def test_what_was_left_of_an_older_attempt_is_not_in_the_way() -> None:
+def test_leftovers_from_an_earlier_attempt_are_overwritten() -> None:
     disk = LossyDisk()
     fd = disk.open(PATH + ASIDE_SUFFIX, create=True)
     disk.pwrite(fd, b"much longer than what follows", 0)
@@ -52,7 +52,7 @@ def test_what_was_left_of_an_older_attempt_is_not_in_the_way() -> None:
     assert read_file(disk, PATH) == b"new"
 
 
-def test_a_start_removes_what_was_never_finished() -> None:
+def test_startup_removes_unfinished_files() -> None:
     disk = LossyDisk()
     write_durably(disk, PATH, b"kept")
     disk.open(PATH + ASIDE_SUFFIX, create=True)
@@ -79,7 +79,7 @@ def test_a_write_that_makes_no_progress_is_an_error() -> None:
         write_all(disk, disk.open(PATH, create=True), b"x", 0)
 
 
-def test_a_write_in_several_parts_is_finished() -> None:
+def test_short_writes_are_continued() -> None:
     class SlowDisk(LossyDisk):
         def pwrite(self, fd: int, data: bytes | bytearray | memoryview, position: int, /) -> int:
             return super().pwrite(fd, data[:3], position)

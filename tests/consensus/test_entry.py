@@ -1,4 +1,4 @@
-"""Entries: what is written is read back, and any bytes give right entries or a fault."""
+"""Entries round-trip, and scanning any bytes gives either correct entries or a fault."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def chain(payloads: list[bytes], first_index: int = 1, term: int = 1) -> list[En
 
 
 @given(st.lists(st.binary(max_size=200)), st.integers(1, 2**60), st.integers(1, 2**60))
-def test_entries_are_read_as_they_were_written(payloads: list[bytes], first_index: int, term: int) -> None:
+def test_entries_round_trip(payloads: list[bytes], first_index: int, term: int) -> None:
     entries = chain(payloads, first_index, term)
     data = encode_entries(entries)
     scan = scan_entries(data, 0, first_index, term)
@@ -22,7 +22,7 @@ def test_entries_are_read_as_they_were_written(payloads: list[bytes], first_inde
 
 
 @given(st.lists(st.binary(max_size=50), min_size=1), st.data())
-def test_a_damaged_entry_and_all_behind_it_are_left_out(payloads: list[bytes], data: st.DataObject) -> None:
+def test_a_scan_stops_at_a_damaged_entry(payloads: list[bytes], data: st.DataObject) -> None:
     entries = chain(payloads)
     encoded = bytearray(encode_entries(entries))
     position = data.draw(st.integers(0, len(encoded) - 1))
@@ -50,13 +50,13 @@ def test_a_cut_within_an_entry_leaves_those_before_it(payloads: list[bytes], dat
     assert (scan.fault is None) == (scan.end == cut)
 
 
-def test_an_entry_with_another_index_than_expected_is_a_fault() -> None:
+def test_an_unexpected_index_is_a_fault() -> None:
     scan = scan_entries(encode_entries(chain([b"x"], first_index=7)), 0, 6, 1)
     assert scan.entries == []
     assert "index 7" in str(scan.fault)
 
 
-def test_a_term_that_falls_is_a_fault() -> None:
+def test_a_decreasing_term_is_a_fault() -> None:
     data = encode_entries([Entry(1, 5, b"a"), Entry(2, 4, b"b")])
     scan = scan_entries(data, 0, 1, 1)
     assert [entry.index for entry in scan.entries] == [1]

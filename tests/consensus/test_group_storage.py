@@ -1,4 +1,4 @@
-"""The folder as a whole: a first start that is cut short anywhere, and parts that are missing."""
+"""The folder as a whole: interrupted first starts, crashes and missing files."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ def opened(disk: LossyDisk) -> GroupStorage:
     return storage
 
 
-def test_a_new_folder_begins_with_term_one_and_nothing_in_it() -> None:
+def test_a_new_folder_is_empty_and_in_term_one() -> None:
     found = GroupStorage(FOLDER, LossyDisk()).open()
     assert (found.hard_state, found.snapshot, found.entries) == (HardState(FIRST_TERM), NO_SNAPSHOT, [])
 
 
 @pytest.mark.parametrize("ending", ["kill", "crash"])
 @pytest.mark.parametrize("seed", range(10))
-def test_a_first_start_that_is_cut_short_at_any_call_is_begun_again(seed: int, ending: str) -> None:
+def test_a_first_start_interrupted_at_any_call_can_be_repeated(seed: int, ending: str) -> None:
     number = 0
     while True:
         disk = LossyDisk(seed)
@@ -82,7 +82,7 @@ def test_a_hard_state_that_is_older_than_the_log_is_refused() -> None:
     assert opened(disk).log.last_term == 5
 
 
-def test_a_damaged_snapshot_is_made_up_for_by_the_older_one_and_the_log() -> None:
+def test_a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() -> None:
     disk = LossyDisk()
     storage = opened(disk)
     written = [Entry(index, 1, b"%d" % index * 20) for index in range(1, 31)]
@@ -213,7 +213,7 @@ def test_a_crash_while_a_snapshot_is_installed_leaves_the_old_state_or_the_new(
     assert outcomes[-1] == (snapshot, [])
 
 
-def test_what_follows_an_installed_snapshot_stays_with_it() -> None:
+def test_entries_after_an_installed_snapshot_survive_a_crash() -> None:
     disk = LossyDisk()
     storage = opened(disk)
     storage.persist(HardState(3), Snapshot(50, 2, b"state", b"members"), [], 0)
@@ -224,7 +224,7 @@ def test_what_follows_an_installed_snapshot_stays_with_it() -> None:
         assert (found.snapshot.last_index, found.entries) == (50, entries(51, 70, 3))
 
 
-def test_a_joining_nodes_folder_begins_in_no_term() -> None:
+def test_a_joining_nodes_folder_begins_in_term_zero() -> None:
     disk = LossyDisk()
     assert GroupStorage(FOLDER, disk, first_term=0).open().hard_state == HardState(0)
     assert GroupStorage(FOLDER, disk).open().hard_state == HardState(0), "once begun, it stays as it is"

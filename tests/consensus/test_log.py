@@ -1,4 +1,4 @@
-"""The durable log: whatever the disk does, what was confirmed is found again, or the log refuses to open."""
+"""The durable log: whatever the disk does, confirmed entries are recovered or the log refuses to open."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def heal(disk: LossyDisk) -> None:
     disk.before_call = lambda name: None
 
 
-def test_appended_entries_are_found_again_across_files() -> None:
+def test_appended_entries_are_recovered_across_files() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = [entry for number in range(50) for entry in append(log, b"%d" % number * 20)]
@@ -76,7 +76,7 @@ def test_all_entries_of_an_append_are_made_durable_by_one_sync() -> None:
     assert calls.count("fdatasync") == 1
 
 
-def test_opening_gives_only_what_is_behind_the_snapshot() -> None:
+def test_opening_returns_only_the_entries_after_the_snapshot() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = [entry for number in range(50) for entry in append(log, b"%d" % number * 20)]
@@ -84,7 +84,7 @@ def test_opening_gives_only_what_is_behind_the_snapshot() -> None:
     assert found == written[33:]
 
 
-def test_files_that_hold_nothing_needed_are_removed_oldest_first() -> None:
+def test_obsolete_files_are_removed_oldest_first() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     for number in range(50):
@@ -120,7 +120,7 @@ def test_a_log_that_ends_before_the_snapshot_is_refused() -> None:
         reopen(disk, after_index=2)
 
 
-def test_a_file_missing_in_the_middle_is_refused_by_name() -> None:
+def test_a_file_missing_in_the_middle_is_refused_with_a_file_name() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     for number in range(50):
@@ -131,7 +131,7 @@ def test_a_file_missing_in_the_middle_is_refused_by_name() -> None:
         reopen(disk)
 
 
-def test_a_torn_tail_is_cut_with_one_line_and_then_written_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_torn_tail_is_truncated_logged_and_overwritten(caplog: pytest.LogCaptureFixture) -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = append(log, b"one", b"two")
@@ -147,7 +147,7 @@ def test_a_torn_tail_is_cut_with_one_line_and_then_written_over(caplog: pytest.L
     assert reopen(disk)[1] == written
 
 
-def test_opening_a_clean_log_syncs_and_says_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_opening_a_clean_log_neither_writes_nor_logs(caplog: pytest.LogCaptureFixture) -> None:
     disk = LossyDisk()
     append(new_log(disk), b"one")
     calls: list[str] = []
@@ -181,7 +181,7 @@ def test_a_file_cut_below_its_synced_end_is_refused() -> None:
         reopen(disk)
 
 
-def test_a_damaged_mark_alone_costs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_damaged_mark_alone_only_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     disk = LossyDisk()
     written = append(new_log(disk), b"one")
     disk.names[path(1)].cached[MARK_POSITION] ^= 1
@@ -193,7 +193,7 @@ def test_a_damaged_mark_alone_costs_a_warning(caplog: pytest.LogCaptureFixture) 
     assert not caplog.records
 
 
-def test_a_damaged_mark_beside_a_damaged_entry_is_refused() -> None:
+def test_a_damaged_mark_together_with_a_damaged_entry_is_refused() -> None:
     disk = LossyDisk()
     append(new_log(disk), b"one")
     cached = disk.names[path(1)].cached
@@ -203,7 +203,7 @@ def test_a_damaged_mark_beside_a_damaged_entry_is_refused() -> None:
         reopen(disk)
 
 
-def test_a_file_of_a_newer_format_is_refused_as_such() -> None:
+def test_a_newer_file_format_is_refused_with_a_specific_error() -> None:
     disk = LossyDisk()
     new_log(disk)
     cached = disk.names[path(1)].cached
@@ -213,7 +213,7 @@ def test_a_file_of_a_newer_format_is_refused_as_such() -> None:
         reopen(disk)
 
 
-def test_a_full_disk_refuses_for_certain_and_is_used_again_once_there_is_room() -> None:
+def test_a_full_disk_definitely_refuses_entries_and_recovers_when_it_has_space() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = append(log, b"one")
@@ -228,7 +228,7 @@ def test_a_full_disk_refuses_for_certain_and_is_used_again_once_there_is_room() 
     assert sorted(disk.listdir(FOLDER)) == [file_name(1)]
 
 
-def test_after_a_failed_sync_the_log_goes_on_in_a_new_file() -> None:
+def test_after_a_failed_sync_the_log_continues_in_a_new_file() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = append(log, b"one")
@@ -242,7 +242,7 @@ def test_after_a_failed_sync_the_log_goes_on_in_a_new_file() -> None:
     assert reopen(disk)[1] == written
 
 
-def test_entries_behind_a_failed_sync_are_written_anew_by_the_next_start() -> None:
+def test_entries_from_a_failed_sync_are_rewritten_at_the_next_start() -> None:
     disk = LossyDisk(seed=3)
     log = new_log(disk)
     written = append(log, b"one")
@@ -256,7 +256,7 @@ def test_entries_behind_a_failed_sync_are_written_anew_by_the_next_start() -> No
     assert reopen(disk)[1] == found
 
 
-def test_while_no_new_file_can_be_made_entries_are_refused_for_certain() -> None:
+def test_entries_are_definitely_refused_while_no_file_can_be_created() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = append(log, b"one")
@@ -291,7 +291,7 @@ def test_a_write_that_can_be_neither_done_nor_undone_is_uncertain() -> None:
     assert reopen(disk)[1] == written
 
 
-def test_a_mark_that_cannot_be_written_fails_nobody() -> None:
+def test_a_failed_mark_write_does_not_fail_the_append() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     calls: Iterator[int] = iter(range(100))
@@ -309,7 +309,7 @@ def test_a_mark_that_cannot_be_written_fails_nobody() -> None:
 
 
 def crashes_at_each_call(seed: int, act: Callable[[DurableLog], None], prepare: Callable[[DurableLog], None]) -> None:
-    """Have the power fail at each call that ``act`` makes: the log is then as it was before, or as it is after it."""
+    """Cut the power at each disk call that ``act`` makes. The log must be in either its old or its new state."""
     number = 0
     while True:
         disk = LossyDisk(seed)
@@ -351,7 +351,7 @@ def test_a_suffix_is_replaced_by_one_rename_however_many_files_it_fills(seed: in
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_was_voided_once_doesnt_come_back_when_what_voided_it_is_voided(seed: int) -> None:
+def test_replaced_entries_do_not_return_when_their_replacement_is_replaced(seed: int) -> None:
     def prepare(log: DurableLog) -> None:
         append(log, b"1", b"2", b"3", b"old 4", b"old 5")
         log.replace([Entry(4, 2, b"newer 4")], 1)
@@ -359,7 +359,7 @@ def test_what_was_voided_once_doesnt_come_back_when_what_voided_it_is_voided(see
     crashes_at_each_call(seed, lambda log: log.replace(REPLACEMENT, 1), prepare)
 
 
-def test_a_file_that_a_failed_attempt_has_left_voids_nothing_that_is_confirmed_later() -> None:
+def test_a_file_left_by_a_failed_attempt_does_not_override_later_entries() -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = append(log, b"1", b"2", b"3", b"4")
@@ -379,7 +379,9 @@ def test_a_file_that_a_failed_attempt_has_left_voids_nothing_that_is_confirmed_l
     assert [entry.index for entry in found] == list(range(1, 30))
 
 
-def test_voided_files_that_cant_be_removed_are_passed_over_and_removed_later(caplog: pytest.LogCaptureFixture) -> None:
+def test_superseded_files_that_cannot_be_removed_are_skipped_and_removed_later(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     disk = LossyDisk()
     log = new_log(disk)
     written = [entry for number in range(20) for entry in append(log, b"%d" % number * 40)]
@@ -406,7 +408,7 @@ def test_a_damaged_generation_is_refused() -> None:
         reopen(disk)
 
 
-def test_a_damaged_mark_is_made_good_before_anything_is_appended() -> None:
+def test_a_damaged_mark_is_repaired_before_anything_is_appended() -> None:
     disk = LossyDisk()
     written = append(new_log(disk), b"one")
     disk.names[path(1)].cached[MARK_POSITION] ^= 1
@@ -416,7 +418,7 @@ def test_a_damaged_mark_is_made_good_before_anything_is_appended() -> None:
 
 
 class Run:
-    """Appends of random sizes on a failing disk, with what each outcome allows to be found afterwards."""
+    """Makes random appends on a failing disk, and tracks which entries may be found afterwards."""
 
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
@@ -460,7 +462,7 @@ class Run:
         return entries
 
     def reopen(self) -> None:
-        """Open what is left; assert that it is what was confirmed, and behind it nothing but what was uncertain."""
+        """Reopen the log. It must hold the confirmed entries, followed only by uncertain ones."""
         self.log, found = reopen(self.disk)
         count = len(self.confirmed)
         assert found[:count] == self.confirmed
@@ -484,7 +486,7 @@ def test_a_disk_that_fails_and_drops_unsynced_bytes_loses_nothing_confirmed(seed
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32), st.data())
-def test_damage_anywhere_gives_all_that_was_confirmed_or_a_refusal(seed: int, data: st.DataObject) -> None:
+def test_a_damaged_log_keeps_all_confirmed_entries_or_refuses_to_open(seed: int, data: st.DataObject) -> None:
     run = Run(seed)
     run.appends(12)
     run.disk.kill()
@@ -498,7 +500,7 @@ def test_damage_anywhere_gives_all_that_was_confirmed_or_a_refusal(seed: int, da
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32), st.data())
-def test_a_tail_behind_the_synced_end_may_be_anything(seed: int, data: st.DataObject) -> None:
+def test_any_damage_after_the_synced_end_is_tolerated(seed: int, data: st.DataObject) -> None:
     run = Run(seed)
     run.appends(6)
     run.disk.kill()

@@ -26,7 +26,7 @@ from walrusmq.consensus.state_machine import APPLY_FOR_S
 from walrusmq.protocol.errors import InvalidRequest
 
 
-def test_a_proposal_gives_what_applying_it_gave() -> None:
+def test_a_proposal_returns_the_result_of_applying_it() -> None:
     async def scenario() -> None:
         log, journal = await started(LossyDisk())
         assert await log.propose(b"a") == b"done a"
@@ -36,7 +36,7 @@ def test_a_proposal_gives_what_applying_it_gave() -> None:
     run(scenario())
 
 
-def test_proposals_are_applied_in_their_order_and_synced_together() -> None:
+def test_proposals_are_applied_in_order_and_synced_together() -> None:
     async def scenario() -> None:
         log, journal = await started(LossyDisk())
         payloads = [b"%d" % number for number in range(1000)]
@@ -49,8 +49,8 @@ def test_proposals_are_applied_in_their_order_and_synced_together() -> None:
     run(scenario())
 
 
-def test_others_on_the_loop_get_their_turn_while_much_is_applied() -> None:
-    """By a clock of the test's own: each command takes half of what a turn may, so that two of them are a turn."""
+def test_applying_many_commands_yields_to_the_event_loop() -> None:
+    """On a fake clock, each command takes half the time budget, so a turn applies two of them."""
 
     async def scenario() -> None:
         now_s = 0.0
@@ -73,7 +73,7 @@ def test_others_on_the_loop_get_their_turn_while_much_is_applied() -> None:
     run(scenario())
 
 
-def test_a_stop_waits_for_what_is_decided_to_be_applied() -> None:
+def test_a_stop_waits_for_committed_commands_to_be_applied() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, journal = await started(disk)
@@ -88,7 +88,7 @@ def test_a_stop_waits_for_what_is_decided_to_be_applied() -> None:
     run(scenario())
 
 
-def test_a_refused_command_fails_its_proposer_alone_now_and_at_every_start() -> None:
+def test_a_refused_command_only_fails_its_proposer_and_is_skipped_on_replay() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, journal = await started(disk)
@@ -128,7 +128,7 @@ def test_nothing_is_answered_or_applied_before_its_sync_has_returned() -> None:
     run(scenario())
 
 
-def test_what_gathers_while_a_sync_runs_shares_the_next_one() -> None:
+def test_proposals_made_during_a_sync_share_the_next_one() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, _ = await started(disk)
@@ -168,7 +168,7 @@ def test_a_proposal_made_while_a_command_is_applied_comes_after_it() -> None:
     run(scenario())
 
 
-def test_a_proposer_that_gave_up_doesnt_disturb_the_others() -> None:
+def test_a_cancelled_proposal_does_not_affect_the_others() -> None:
     async def scenario() -> None:
         log, journal = await started(LossyDisk())
         gone, other = log.propose(b"gone"), log.propose(b"other")
@@ -180,7 +180,7 @@ def test_a_proposer_that_gave_up_doesnt_disturb_the_others() -> None:
     run(scenario())
 
 
-def test_a_full_disk_refuses_for_certain_says_so_once_and_resumes_by_itself(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_full_disk_refuses_proposals_logs_once_and_recovers_by_itself(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, journal = await started(disk)
@@ -225,7 +225,7 @@ def test_a_failed_sync_leaves_the_outcome_unknown_and_later_proposals_go_through
     run(scenario())
 
 
-def test_a_command_above_the_limit_is_refused_and_one_at_the_limit_is_taken() -> None:
+def test_a_command_above_the_limit_is_refused_and_one_at_the_limit_is_accepted() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, _ = await started(disk)
@@ -252,7 +252,7 @@ def test_proposals_above_the_limit_are_refused_at_once_and_the_others_go_through
     run(scenario())
 
 
-def test_large_proposals_are_limited_by_their_bytes() -> None:
+def test_waiting_proposals_are_limited_by_total_size() -> None:
     async def scenario() -> None:
         log, journal = await started(LossyDisk())
         answers = await outcomes([log.propose(bytes(MAX_COMMAND_BYTES)) for _ in range(70)])
@@ -264,7 +264,7 @@ def test_large_proposals_are_limited_by_their_bytes() -> None:
     run(scenario())
 
 
-def test_a_log_that_isnt_running_refuses() -> None:
+def test_a_log_that_is_not_running_refuses_proposals() -> None:
     async def scenario() -> None:
         journal = Journal()
         log = make_log(journal, LossyDisk())
@@ -277,7 +277,7 @@ def test_a_log_that_isnt_running_refuses() -> None:
     run(scenario())
 
 
-def test_stopping_finishes_what_was_proposed_before() -> None:
+def test_stopping_finishes_earlier_proposals() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, _ = await started(disk)
@@ -289,7 +289,7 @@ def test_stopping_finishes_what_was_proposed_before() -> None:
     run(scenario())
 
 
-def test_a_command_that_this_node_cant_follow_ends_its_log_and_is_told() -> None:
+def test_a_command_that_cannot_be_applied_stops_the_log_and_is_reported() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         failures: list[BaseException] = []
@@ -309,7 +309,7 @@ def test_a_command_that_this_node_cant_follow_ends_its_log_and_is_told() -> None
     run(scenario())
 
 
-def test_a_snapshot_that_cant_be_taken_ends_the_log_and_is_told() -> None:
+def test_a_failure_to_take_a_snapshot_stops_the_log_and_is_reported() -> None:
     async def scenario() -> None:
         failures: list[BaseException] = []
         journal = Journal()

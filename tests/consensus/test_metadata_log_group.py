@@ -31,7 +31,7 @@ def run(scenario: Callable[[LogGroup], Awaitable[None]], **settings: Any) -> Non
     asyncio.run(bounded())
 
 
-def test_commands_that_any_member_proposes_are_applied_by_all_in_one_order() -> None:
+def test_commands_from_any_member_are_applied_everywhere_in_the_same_order() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         commands = [b"%d" % number for number in range(150)]
@@ -51,7 +51,7 @@ def test_a_refusal_by_the_state_machine_reaches_a_proposer_on_a_follower() -> No
     run(scenario)
 
 
-def test_a_command_is_answered_even_if_it_is_applied_before_its_place_is_known() -> None:
+def test_a_command_is_answered_even_if_it_is_applied_before_its_index_is_known() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -62,7 +62,7 @@ def test_a_command_is_answered_even_if_it_is_applied_before_its_place_is_known()
     run(scenario)
 
 
-def test_when_the_leader_is_gone_another_takes_commands_and_what_was_answered_stays() -> None:
+def test_a_new_leader_accepts_commands_and_keeps_the_acknowledged_ones() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         await outcomes([group.logs[1].propose(b"%d" % number) for number in range(20)])
@@ -76,7 +76,7 @@ def test_when_the_leader_is_gone_another_takes_commands_and_what_was_answered_st
     run(scenario)
 
 
-def test_without_a_majority_a_command_fails_within_its_time_and_the_outcome_is_unknown(
+def test_without_a_majority_a_command_times_out_with_an_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 0.3)
@@ -97,7 +97,7 @@ def test_without_a_majority_a_command_fails_within_its_time_and_the_outcome_is_u
     run(scenario)
 
 
-def test_a_member_that_comes_late_gets_a_snapshot_and_what_follows() -> None:
+def test_a_lagging_member_gets_a_snapshot_and_the_entries_after_it() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -115,7 +115,7 @@ def test_a_member_that_comes_late_gets_a_snapshot_and_what_follows() -> None:
     run(scenario, snapshot_every_entries=20, log_file_bytes=500)
 
 
-def test_a_snapshot_is_taken_though_the_disk_never_rests() -> None:
+def test_a_snapshot_is_taken_even_under_constant_writes() -> None:
     async def scenario(group: LogGroup) -> None:
         answers = []
         async with asyncio.timeout(PATIENCE_S):
@@ -127,7 +127,7 @@ def test_a_snapshot_is_taken_though_the_disk_never_rests() -> None:
     run(scenario, snapshot_every_entries=50)
 
 
-def test_a_proposer_learns_at_once_that_a_snapshot_has_swallowed_its_command() -> None:
+def test_a_proposal_overtaken_by_a_snapshot_fails_promptly_as_uncertain() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -152,7 +152,7 @@ def test_a_proposer_learns_at_once_that_a_snapshot_has_swallowed_its_command() -
     run(scenario, snapshot_every_entries=10, log_file_bytes=500)
 
 
-def test_stopping_answers_whoever_still_waits_for_another_member() -> None:
+def test_stopping_fails_a_forwarded_proposal_as_uncertain() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         follower = group.followers()[0]
@@ -171,7 +171,7 @@ def test_stopping_answers_whoever_still_waits_for_another_member() -> None:
     run(scenario)
 
 
-def test_stopping_answers_whoever_has_just_asked() -> None:
+def test_a_proposal_cancelled_before_it_is_forwarded_is_refused() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         follower = group.followers()[0]
@@ -183,7 +183,7 @@ def test_stopping_answers_whoever_has_just_asked() -> None:
     run(scenario)
 
 
-def test_a_member_that_can_follow_no_more_refuses_what_waits_for_a_leader() -> None:
+def test_a_failed_member_refuses_proposals_that_wait_for_a_leader() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         follower = group.followers()[0]
@@ -212,7 +212,7 @@ def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.MonkeyP
     run(scenario)
 
 
-def test_a_leader_whose_disk_fails_hands_over_and_commands_go_on() -> None:
+def test_a_leader_whose_disk_fails_hands_over_and_commands_continue() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -248,7 +248,7 @@ def test_a_member_whose_disk_fails_can_be_stopped() -> None:
     run(scenario)
 
 
-def test_nothing_a_follower_gets_is_confirmed_before_it_is_synced() -> None:
+def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2)
         leader = await group.leader()
@@ -273,7 +273,7 @@ def test_nothing_a_follower_gets_is_confirmed_before_it_is_synced() -> None:
     run(scenario)
 
 
-def test_what_a_callback_raises_ends_the_log_and_is_told() -> None:
+def test_an_exception_in_a_callback_stops_the_log_and_is_reported() -> None:
     async def scenario(group: LogGroup) -> None:
         log = group.logs[1]
         log._on_turn = lambda now_s: 1 // 0  # type: ignore[assignment, return-value]
@@ -284,7 +284,7 @@ def test_what_a_callback_raises_ends_the_log_and_is_told() -> None:
     run(scenario)
 
 
-def test_a_leader_that_hands_over_before_it_stops_keeps_nobody_waiting() -> None:
+def test_proposals_succeed_during_a_leadership_transfer() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         for _ in range(4):
@@ -300,7 +300,7 @@ def test_a_leader_that_hands_over_before_it_stops_keeps_nobody_waiting() -> None
     run(scenario)
 
 
-def test_nobody_is_handed_over_to_who_is_not_among_those_that_may_lead() -> None:
+def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()
@@ -309,13 +309,13 @@ def test_nobody_is_handed_over_to_who_is_not_among_those_that_may_lead() -> None
         (successor, other) = sorted(log.core.node_id for log in group.followers())
         await leader.hand_over({successor}, PATIENCE_S)
         assert leader.core.leader == successor
-        await group.logs[other].hand_over({1, 2, 3}, PATIENCE_S)  # it doesn't lead: nothing happens
+        await group.logs[other].hand_over({1, 2, 3}, PATIENCE_S)  # not the leader, so nothing happens
         assert group.logs[successor].core.takes_proposals
 
     run(scenario)
 
 
-def test_handing_over_to_a_dead_member_ends_in_time_and_the_leader_goes_on() -> None:
+def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> None:
     async def scenario(group: LogGroup) -> None:
         await group.grow(2, 3)
         leader = await group.leader()

@@ -1,4 +1,4 @@
-"""Members that lose their power, their disks' unsynced bytes and each other, all on real logs and drivers."""
+"""Real logs and drivers under power failures, lost unsynced data and network partitions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ SYNC_S = 0.003
 
 
 class Weather:
-    """What a disk's calls meet: a sync takes its time, some calls fail, and from some moment on none returns."""
+    """Faults for a disk's calls: syncs are slow, some calls fail, and after a power loss all of them do."""
 
     def __init__(self, chance: random.Random) -> None:
         self.has_power = True
@@ -73,7 +73,7 @@ class Storm:
             await asyncio.sleep(chance.choice([0, 0.002, 0.03]))
 
     async def settle(self) -> None:
-        """Faults are over: all come back and agree, and everything that was acknowledged is there, once."""
+        """End the faults. All members must restart, agree, and have each acknowledged command exactly once."""
         group = self.group
         group.cut_off = set()
         await self._restart()
@@ -108,7 +108,7 @@ class Storm:
             self.acknowledged.add(command)
 
     async def _lose_power(self, *node_ids: int) -> None:
-        """At the same moment."""
+        """Cut the power to these nodes simultaneously."""
         for node_id in node_ids:
             self.weather[node_id].has_power = False
         for node_id in node_ids:
@@ -122,7 +122,7 @@ class Storm:
 
 
 async def abandon(log: MetadataLog) -> None:
-    """What a crash leaves of a member in this process: nothing that runs."""
+    """Simulate a crash by stopping all of a member's tasks and threads."""
     tasks = [task for task in (log._driver, log._snapshot_writer, *log._forwarding.tasks) if task is not None]
     for task in tasks:
         task.cancel()
@@ -140,7 +140,7 @@ async def abandon(log: MetadataLog) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_what_was_acknowledged_is_on_every_member_once_and_what_was_refused_on_none(
+def test_acknowledged_commands_are_applied_once_everywhere_and_refused_ones_nowhere(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 2.0)

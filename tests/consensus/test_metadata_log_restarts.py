@@ -1,4 +1,4 @@
-"""The metadata log over starts: snapshots, purges, crashes; every start finds what was answered."""
+"""The metadata log across restarts. Acknowledged commands survive snapshots, purges and crashes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_a_damaged_folder_keeps_the_log_from_starting_and_leaves_nothing_open() 
 
 
 @pytest.mark.parametrize("ending", ["stop", "kill", "crash"])
-def test_twenty_starts_over_snapshots_and_purges_find_everything_each_time(ending: str) -> None:
+def test_all_commands_survive_twenty_restarts_with_snapshots_and_purges(ending: str) -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         expected: list[bytes] = []
@@ -59,7 +59,7 @@ def test_twenty_starts_over_snapshots_and_purges_find_everything_each_time(endin
     run(scenario())
 
 
-def test_seven_thousand_commands_are_all_there_after_a_restart(tmp_path: Path) -> None:
+def test_seven_thousand_commands_survive_a_restart(tmp_path: Path) -> None:
     async def scenario() -> None:
         folder = str(tmp_path / "metadata")
         log, journal = await started(OsFiles(), folder)
@@ -77,7 +77,7 @@ def test_seven_thousand_commands_are_all_there_after_a_restart(tmp_path: Path) -
     run(scenario())
 
 
-def test_the_next_snapshot_waits_until_the_log_outweighs_the_last() -> None:
+def test_the_next_snapshot_waits_until_the_log_is_larger_than_the_previous_one() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, _ = await started(disk, snapshot_every_entries=10)
@@ -90,7 +90,7 @@ def test_the_next_snapshot_waits_until_the_log_outweighs_the_last() -> None:
     run(scenario())
 
 
-def test_a_snapshot_that_cant_be_written_costs_a_warning_and_no_proposal(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failed_snapshot_write_logs_a_warning_and_loses_no_proposal(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, journal = await started(disk, snapshot_every_entries=10)
@@ -108,7 +108,7 @@ def test_a_snapshot_that_cant_be_written_costs_a_warning_and_no_proposal(caplog:
     assert "a snapshot of the metadata at entry 10 couldn't be written" in caplog.text
 
 
-def test_a_hundred_starts_and_stops_leave_no_thread_and_no_file(tmp_path: Path) -> None:
+def test_a_hundred_starts_and_stops_leak_no_threads_or_files(tmp_path: Path) -> None:
     async def scenario() -> None:
         folder = str(tmp_path / "metadata")
         log, _ = await started(OsFiles(), folder)
@@ -154,7 +154,7 @@ def test_a_crash_at_any_moment_loses_no_answered_proposal(seed: int) -> None:
 
 
 def lose_power_at_random(disk: LossyDisk, chance: random.Random, odds: float) -> None:
-    """From some call on, no call to the disk returns."""
+    """Cut the power at a random disk call. All later calls fail too."""
     is_down = threading.Event()
 
     def before_call(name: str) -> None:
@@ -174,7 +174,7 @@ async def answered_or_dead(log: MetadataLog, futures: list[asyncio.Future[Any]])
 
 
 async def abandon(log: MetadataLog) -> None:
-    """What a crash leaves of a log in this process: nothing that runs."""
+    """Simulate a crash by stopping all of a log's tasks and threads."""
     for task in (log._driver, log._snapshot_writer):
         if task is not None:
             task.cancel()

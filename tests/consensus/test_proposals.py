@@ -1,4 +1,4 @@
-"""Proposals: each proposer is told what became of his place in the log, and of no other."""
+"""Each proposer gets the outcome for its own index and term, and no other."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def run(scenario: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(main())
 
 
-def test_one_whose_term_is_committed_gets_the_result_and_others_for_the_same_index_learn_that_they_lost() -> None:
+def test_the_committed_term_gets_the_result_and_others_at_that_index_are_refused() -> None:
     async def scenario() -> None:
         proposals = Proposals()
         answers = [answer() for _ in range(3)]
@@ -39,7 +39,7 @@ def test_one_whose_term_is_committed_gets_the_result_and_others_for_the_same_ind
     run(scenario)
 
 
-def test_a_refusal_of_the_state_machine_is_passed_on() -> None:
+def test_a_refusal_by_the_state_machine_is_passed_on() -> None:
     async def scenario() -> None:
         proposals = Proposals()
         waiting = answer()
@@ -50,7 +50,7 @@ def test_a_refusal_of_the_state_machine_is_passed_on() -> None:
     run(scenario)
 
 
-def test_a_place_that_was_decided_before_it_was_known_is_remembered_meanwhile_only(
+def test_an_early_outcome_is_only_remembered_temporarily(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "MAX_REMEMBERED_OUTCOMES", 3)
@@ -74,7 +74,7 @@ def test_a_place_that_was_decided_before_it_was_known_is_remembered_meanwhile_on
     run(scenario)
 
 
-def test_only_those_whose_time_is_over_are_given_up() -> None:
+def test_only_overdue_proposals_expire() -> None:
     async def scenario() -> None:
         proposals = Proposals()
         early, late, alone = answer(), answer(), answer()
@@ -90,7 +90,7 @@ def test_only_those_whose_time_is_over_are_given_up() -> None:
     run(scenario)
 
 
-def test_what_a_snapshot_has_passed_is_given_up_now_and_later() -> None:
+def test_proposals_covered_by_a_snapshot_fail_as_uncertain() -> None:
     async def scenario() -> None:
         proposals = Proposals()
         behind, ahead, late = answer(), answer(), answer()
@@ -104,7 +104,7 @@ def test_what_a_snapshot_has_passed_is_given_up_now_and_later() -> None:
     run(scenario)
 
 
-def test_no_more_are_taken_than_may_be_undecided(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_UNDECIDED_PROPOSALS", 3)
     monkeypatch.setattr(module, "MAX_WAITING_PROPOSALS", 5)
 

@@ -1,4 +1,4 @@
-"""Snapshots: the newest whole one is used, two are kept, damage is never taken for content."""
+"""Snapshots: the newest intact one is used, two are kept, and damage is always detected."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def test_the_newest_snapshot_is_used_and_two_are_kept() -> None:
 
 
 @given(st.binary(max_size=200), st.integers(1, 2**60), st.integers(1, 2**60))
-def test_a_snapshot_is_read_as_it_was_written(data: bytes, index: int, term: int) -> None:
+def test_a_snapshot_round_trips(data: bytes, index: int, term: int) -> None:
     snapshot = Snapshot(index, term, data)
     assert decode_snapshot(encode_snapshot(snapshot), "x") == (snapshot, False)
     assert decode_snapshot(encode_snapshot(snapshot, is_installed=True), "x") == (snapshot, True)
@@ -61,7 +61,7 @@ def test_any_damage_to_a_snapshot_is_noticed(data: st.DataObject) -> None:
         decode_snapshot(bytes(content), "x")
 
 
-def test_a_damaged_newest_snapshot_is_passed_over_with_an_error_line(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_damaged_newest_snapshot_is_skipped_and_logged(caplog: pytest.LogCaptureFixture) -> None:
     disk = LossyDisk()
     store = SnapshotStore(FOLDER, disk)
     for index in (5, 10):
@@ -87,7 +87,7 @@ def test_when_all_snapshots_are_damaged_the_folder_is_refused() -> None:
         SnapshotStore(FOLDER, disk).load()
 
 
-def test_a_snapshot_under_another_name_is_refused() -> None:
+def test_a_snapshot_with_the_wrong_name_is_refused() -> None:
     disk = LossyDisk()
     SnapshotStore(FOLDER, disk).save(Snapshot(5, 1, b"5"))
     disk.replace(path(5), path(50))
@@ -108,7 +108,7 @@ def test_a_newer_format_is_refused_even_if_an_older_snapshot_is_there() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_crash_while_a_snapshot_is_saved_leaves_a_whole_one(seed: int) -> None:
+def test_a_crash_while_a_snapshot_is_saved_leaves_an_intact_one(seed: int) -> None:
     number = 0
     while True:
         disk = LossyDisk(seed)

@@ -1,4 +1,4 @@
-"""A state machine that takes long holds nobody else up, and does one thing at a time."""
+"""A slow state machine doesn't block the event loop, and does one thing at a time."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STEPS = 10
 
 
 class Slow:
-    """A state machine whose work takes `STEPS` turns, by a clock of its own. It refuses b"no"."""
+    """A state machine whose work takes `STEPS` turns, on a fake clock. It refuses b"no"."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -50,7 +50,7 @@ class Slow:
         self.machine.add(Entry(index, 1, payload) for index, payload in enumerate(payloads, first))
 
     def turns(self) -> int:
-        """Work until there is nothing left to do; how many turns that took."""
+        """Work until there is nothing left to do. Return how many turns that took."""
         count = 0
         while self.machine.has_work:
             self.machine.work()
@@ -58,7 +58,7 @@ class Slow:
         return count
 
 
-def test_long_commands_are_applied_in_their_order_over_many_turns() -> None:
+def test_long_commands_are_applied_in_order_over_many_turns() -> None:
     slow = Slow()
     slow.commit(b"a", b"no", b"b")
     assert slow.turns() >= 3 * STEPS
@@ -78,7 +78,7 @@ def test_nothing_is_applied_while_a_snapshot_is_taken() -> None:
     assert slow.applied == [b"a", b"b"]
 
 
-def test_a_snapshot_of_another_node_takes_the_place_of_what_is_under_way() -> None:
+def test_restoring_a_snapshot_replaces_the_work_in_progress() -> None:
     slow = Slow()
     slow.commit(b"a", b"b", b"c")
     slow.machine.work()

@@ -1,4 +1,4 @@
-"""Term and vote: kept whole, and refused when they aren't."""
+"""The term and vote are stored atomically, and refused if they are damaged."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_a_new_folder_has_no_hard_state() -> None:
 
 
 @given(st.integers(0, 2**63), st.integers(NOBODY, 2**31 - 1))
-def test_what_was_saved_survives_a_crash(term: int, vote: int) -> None:
+def test_the_hard_state_survives_a_crash(term: int, vote: int) -> None:
     disk = LossyDisk()
     save_hard_state(FOLDER, disk, HardState(1))
     save_hard_state(FOLDER, disk, HardState(term, vote))
@@ -43,7 +43,7 @@ def test_any_damage_is_refused(data: st.DataObject) -> None:
         load_hard_state(FOLDER, disk)
 
 
-def test_a_newer_format_is_refused_as_such() -> None:
+def test_a_newer_format_is_refused_with_a_specific_error() -> None:
     disk = LossyDisk()
     save_hard_state(FOLDER, disk, HardState(7))
     content = disk.names[PATH].cached

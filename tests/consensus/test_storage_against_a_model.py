@@ -1,4 +1,4 @@
-"""A member's folder against a model: wherever disk or power fail, it is one of what it may be."""
+"""Checks a member's folder against a model. After any disk or power failure, it must be in an allowed state."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ FAILURES = (EntriesRefused, EntriesUncertain, OSError)
 
 
 class Member:
-    """A folder and what may be found in it. ``log`` has every entry from 1 on, those that a snapshot replaced too."""
+    """A folder and its allowed states. ``log`` has every entry from 1 on, even those that a snapshot replaced."""
 
     def __init__(self, seed: int) -> None:
         self.chance = random.Random(seed)
         self.disk = LossyDisk(seed)
         self.hard_states = [HardState(1)]
         self.snapshots = [NO_SNAPSHOT]
-        """The newest that is confirmed, and those that may have got to the disk since."""
+        """The newest confirmed snapshot, and later ones that may have reached the disk."""
         self.log: list[Entry] = []
         self.attempts: list[tuple[list[Entry], int]] = []
-        """What the log would be had the attempts that failed since succeeded, and how much of it is there at least."""
+        """For each failed attempt, the log if it had succeeded, and the minimum length that must survive."""
         self.certain = 0
-        """So many of its entries are there whatever becomes of those."""
+        """How many entries must survive, whatever became of those attempts."""
         self.commit = 0
         self.counter = 0
         self.unfinished: tuple[HardState | None, Snapshot | None, list[Entry], int] | None = None
@@ -136,7 +136,7 @@ class Member:
         return self.log[index - 1].term if index else 0
 
     def reopen(self) -> None:
-        """Open what is left, perhaps not at the first go, and go on from it as a member does."""
+        """Reopen the folder, with possible crashes on the way, and continue from it as a member would."""
         while True:
             stop_after = self.chance.choice([5, 20, 1000])
             calls = iter(range(stop_after))
@@ -167,7 +167,7 @@ class Member:
     def _whole(
         self, snapshot: Snapshot, entries: list[Entry], candidate: list[Entry], certain: int
     ) -> list[Entry] | None:
-        """The log that was found, if it is a beginning of the candidate with all that is certain."""
+        """The recovered log, if it is a prefix of the candidate with at least ``certain`` entries."""
         length = snapshot.last_index + len(entries)
         if length > len(candidate) or candidate[snapshot.last_index : length] != entries:
             return None
@@ -176,7 +176,7 @@ class Member:
 
 
 @pytest.mark.parametrize("seed", seeds(100, 300))
-def test_after_any_crash_the_folder_is_one_of_what_it_may_be(seed: int) -> None:
+def test_after_any_crash_the_folder_is_in_an_allowed_state(seed: int) -> None:
     member = Member(seed)
     chance = member.chance
     for _ in range(8):

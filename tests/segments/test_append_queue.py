@@ -1,4 +1,4 @@
-"""The one queue of a partition: whatever a batch waits for, it keeps its place, and nothing is lost or stuck."""
+"""A partition's append queue. Whatever a batch waits for, it keeps its place and is never lost or stuck."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 
 
 @in_loop
-async def test_where_nothing_is_in_the_way_a_batch_is_appended_at_once(tmp_path: Path) -> None:
+async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
     assert not partition.takes_directly
@@ -73,7 +73,7 @@ async def test_where_nothing_is_in_the_way_a_batch_is_appended_at_once(tmp_path:
 
 
 @in_loop
-async def test_a_disk_that_refuses_a_new_file_refuses_the_batch_that_needs_it(
+async def test_a_batch_is_refused_if_its_file_cannot_be_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = a_store(tmp_path)
@@ -87,7 +87,9 @@ async def test_a_disk_that_refuses_a_new_file_refuses_the_batch_that_needs_it(
 
 
 @in_loop
-async def test_a_partition_that_is_removed_while_its_first_file_is_made_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_a_partition_that_is_removed_while_its_first_file_is_created_leaves_nothing_behind(
+    tmp_path: Path,
+) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
     sent = send(store, partition, "0")
@@ -99,7 +101,7 @@ async def test_a_partition_that_is_removed_while_its_first_file_is_made_leaves_n
 
 
 @in_loop
-async def test_what_came_while_a_segment_was_sealed_goes_to_the_next_in_its_order(tmp_path: Path) -> None:
+async def test_batches_that_arrive_during_a_seal_go_to_the_next_segment_in_order(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
     sent = [send(store, partition, "0")]
@@ -115,7 +117,7 @@ async def test_what_came_while_a_segment_was_sealed_goes_to_the_next_in_its_orde
 
 
 @in_loop
-async def test_unpacking_holds_up_only_what_the_same_sender_sent_behind(tmp_path: Path, gate: threading.Event) -> None:
+async def test_unpacking_only_delays_later_batches_from_the_same_sender(tmp_path: Path, gate: threading.Event) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=GZIP)
     slow = send(store, partition, "slow", sender=1)
@@ -131,7 +133,7 @@ async def test_unpacking_holds_up_only_what_the_same_sender_sent_behind(tmp_path
 
 
 @in_loop
-async def test_a_batch_refused_for_its_timestamps_is_unpacked_to_say_which(tmp_path: Path) -> None:
+async def test_a_timestamp_error_identifies_the_offending_records(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, timestamp_before_max_ms=1000))
     error = await refusal(send(store, partition, "a", "b", timestamp=5))
@@ -143,7 +145,7 @@ async def test_a_batch_refused_for_its_timestamps_is_unpacked_to_say_which(tmp_p
 
 @pytest.mark.parametrize("defect", [ZeroDivisionError, MemoryError])
 @in_loop
-async def test_a_defect_costs_one_batch_and_the_queue_goes_on(
+async def test_an_unexpected_exception_does_not_stop_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, defect: type[Exception]
 ) -> None:
     store = a_store(tmp_path)
@@ -177,7 +179,7 @@ async def test_a_defect_costs_one_batch_and_the_queue_goes_on(
     ],
 )
 @in_loop
-async def test_past_a_limit_producers_are_told_to_send_again(
+async def test_past_a_limit_producers_are_told_to_retry(
     tmp_path: Path, limit: str, value: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, image = a_store(tmp_path), Image()
@@ -198,7 +200,7 @@ async def test_past_a_limit_producers_are_told_to_send_again(
 
 
 @in_loop
-async def test_while_no_segment_can_be_opened_all_get_the_same_error(tmp_path: Path) -> None:
+async def test_while_no_segment_can_be_opened_every_batch_gets_the_same_error(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
     assert await offset(send(store, partition, "0", producer=Producer(7, 0, 0))) == 0
@@ -221,7 +223,7 @@ async def test_while_no_segment_can_be_opened_all_get_the_same_error(tmp_path: P
 
 
 @in_loop
-async def test_a_batch_that_was_withdrawn_is_not_written_nor_is_what_came_behind_it(tmp_path: Path) -> None:
+async def test_a_withdrawn_batch_and_its_successors_are_not_written(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
     partition.stop()
@@ -241,7 +243,7 @@ async def test_a_batch_that_was_withdrawn_is_not_written_nor_is_what_came_behind
 
 
 @in_loop
-async def test_what_waits_can_be_handed_over_in_its_order(tmp_path: Path, gate: threading.Event) -> None:
+async def test_waiting_batches_are_handed_over_in_order(tmp_path: Path, gate: threading.Event) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
     partition.stop()
@@ -262,7 +264,7 @@ async def test_what_waits_can_be_handed_over_in_its_order(tmp_path: Path, gate: 
 
 
 @in_loop
-async def test_a_deleted_topic_leaves_nobody_waiting(tmp_path: Path, gate: threading.Event) -> None:
+async def test_deleting_a_topic_fails_its_waiting_batches(tmp_path: Path, gate: threading.Event) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
     partition.stop()
@@ -278,9 +280,7 @@ async def test_a_deleted_topic_leaves_nobody_waiting(tmp_path: Path, gate: threa
 
 
 @in_loop
-async def test_what_waits_has_turns_no_longer_than_others_may_wait(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_draining_the_queue_yields_to_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
     partition.stop()
@@ -299,7 +299,7 @@ async def test_what_waits_has_turns_no_longer_than_others_may_wait(
 
 
 @in_loop
-async def test_a_stop_appends_what_can_be_appended_and_answers_the_rest(tmp_path: Path, gate: threading.Event) -> None:
+async def test_a_stop_appends_what_it_can_and_refuses_the_rest(tmp_path: Path, gate: threading.Event) -> None:
     disk = CrashDisk(tmp_path)
     store, image = a_store(tmp_path, disk), Image()
     partition, sealing = a_partition(store, image, GZIP), a_partition(store, config=PLAIN, index=1)

@@ -1,4 +1,4 @@
-"""The thread for files."""
+"""The background threads for file work."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def test_work_is_done_in_order_on_one_thread() -> None:
 
 
 @in_loop
-async def test_results_and_errors_come_back() -> None:
+async def test_results_and_errors_reach_the_caller() -> None:
     background = Background("test")
     assert await background.run(lambda: 42) == 42
     with pytest.raises(OSError, match="no such luck"):
@@ -48,7 +48,7 @@ async def test_results_and_errors_come_back() -> None:
 
 
 @in_loop
-async def test_work_that_nobody_waits_for_fails_into_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failure_in_unawaited_work_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     background = Background("test")
     with caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
         background.start("removing something", broken)
@@ -70,7 +70,7 @@ async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
 
 
 @in_loop
-async def test_files_that_are_not_needed_stay_for_their_delay_or_until_the_stop() -> None:
+async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
     background = Background("test-files")
     removals = Removals(background)
     done: list[str] = []
@@ -86,7 +86,7 @@ async def test_files_that_are_not_needed_stay_for_their_delay_or_until_the_stop(
 
 
 @in_loop
-async def test_a_client_with_much_to_do_keeps_no_other_waiting() -> None:
+async def test_a_busy_client_does_not_block_others() -> None:
     threads, gate, outcomes = FairThreads("test", 2), threading.Event(), asyncio.Queue[object]()
     for _ in range(5):
         threads.run(GREEDY, partial(gate.wait, PATIENCE_S), outcomes.put_nowait)
@@ -98,7 +98,7 @@ async def test_a_client_with_much_to_do_keeps_no_other_waiting() -> None:
 
 
 @in_loop
-async def test_of_clients_that_share_a_thread_the_one_that_has_used_least_is_next(
+async def test_the_client_with_the_least_thread_time_goes_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(background_module, "SHARE_S", 0.001)
@@ -112,7 +112,7 @@ async def test_of_clients_that_share_a_thread_the_one_that_has_used_least_is_nex
 
 
 @in_loop
-async def test_an_exception_on_a_shared_thread_is_handed_over_and_what_follows_is_done() -> None:
+async def test_an_exception_on_a_shared_thread_is_delivered_and_later_work_still_runs() -> None:
     threads, outcomes = FairThreads("test", 1), asyncio.Queue[object]()
     for work in (broken, lambda: "done"):
         threads.run(GREEDY, work, outcomes.put_nowait)

@@ -46,14 +46,16 @@ def test_an_offset_falls_into_the_segment_that_holds_it(shape: list[tuple[int, i
 
 
 @given(shapes, st.integers(-1, 11))
-def test_a_time_leads_to_the_first_segment_as_late(shape: list[tuple[int, int, int]], timestamp: int) -> None:
+def test_a_timestamp_maps_to_the_first_segment_that_reaches_it(
+    shape: list[tuple[int, int, int]], timestamp: int
+) -> None:
     chain = a_chain(facts_of(shape))
     late = [place for place, one in enumerate(chain.sealed) if one.max_timestamp >= timestamp]
     assert chain.at_timestamp(timestamp) == (late[0] if late else len(chain))
 
 
 @given(shapes, st.integers(0, 20))
-def test_an_epoch_ends_with_the_first_greater_one(shape: list[tuple[int, int, int]], epoch: int) -> None:
+def test_an_epoch_ends_where_a_higher_one_begins(shape: list[tuple[int, int, int]], epoch: int) -> None:
     chain = a_chain(facts_of(shape))
     greater = [place for place, one in enumerate(chain.sealed) if one.leader_epoch > epoch]
     assert chain.at_epoch(epoch) == (greater[0] if greater else len(chain))
@@ -90,7 +92,7 @@ NOW_MS = 1_000_000
 
 
 def segments(*shapes: tuple[int, int]) -> list[SealedSegment]:
-    """Of ten entries each, by (bytes, largest timestamp)."""
+    """Segments of ten entries each, from (bytes, largest timestamp) pairs."""
     return [
         SealedSegment(number, 1, 0, 10 * (number - 1), 10 * number, size, timestamp, 0, (1,))
         for number, (size, timestamp) in enumerate(shapes, 1)
@@ -110,12 +112,12 @@ def gone(
     return expired(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, lambda _: written_ms)
 
 
-def test_without_limits_all_stays() -> None:
+def test_nothing_expires_without_limits() -> None:
     assert gone(segments((10, 0), (10, 0)), NOW_MS, NO_LIMIT, NO_LIMIT, 100, 0) is None
     assert gone([], NOW_MS, 0, 0, 100, 0) is None
 
 
-def test_segments_go_by_age_oldest_first() -> None:
+def test_segments_expire_by_age_oldest_first() -> None:
     chain = segments((10, NOW_MS - 51), (10, NOW_MS - 51), (10, NOW_MS - 50), (10, NOW_MS - 99))
     assert gone(chain, NOW_MS, 50, NO_LIMIT, 0, 0) == 20
     assert gone(chain, NOW_MS, 49, NO_LIMIT, 0, 0) == 40
@@ -129,7 +131,7 @@ def test_a_segment_without_timestamps_is_as_old_as_its_file() -> None:
     assert gone(chain, NOW_MS, NO_LIMIT, NO_LIMIT, 0, 0, 0) is None
 
 
-def test_segments_go_by_size_as_long_as_enough_is_left() -> None:
+def test_segments_expire_by_size_as_long_as_enough_is_left() -> None:
     chain = segments((10, 0), (10, 0), (10, 0))
     assert gone(chain, NOW_MS, NO_LIMIT, 26, 5, 0) is None
     assert gone(chain, NOW_MS, NO_LIMIT, 25, 5, 0) == 10
@@ -143,7 +145,7 @@ def test_age_and_size_work_together() -> None:
     assert gone(chain, NOW_MS, 50, 10, 0, 0) == 20
 
 
-def test_a_segment_below_the_logs_start_goes_whatever_the_limits() -> None:
+def test_a_segment_below_the_log_start_expires_regardless_of_limits() -> None:
     chain = segments((10, 0), (10, 0), (10, 0))
     assert gone(chain, NOW_MS, NO_LIMIT, NO_LIMIT, 0, 9) is None
     assert gone(chain, NOW_MS, NO_LIMIT, NO_LIMIT, 0, 10) == 10
@@ -157,7 +159,7 @@ def test_a_segment_below_the_logs_start_goes_whatever_the_limits() -> None:
     st.integers(-1, 200),
     st.integers(0, 50),
 )
-def test_no_more_goes_than_must(
+def test_one_pass_removes_every_expired_segment(
     shapes: list[tuple[int, int]], retention_ms: int, retention_bytes: int, open_size: int
 ) -> None:
     chain = segments(*shapes)

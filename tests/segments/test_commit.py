@@ -1,4 +1,4 @@
-"""The commit thread by itself: what it syncs, in which order, and how it ends."""
+"""The commit thread by itself: what it syncs, in which order, and how it stops."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_pa
 
 
 @in_loop
-async def test_urgent_logs_go_before_those_of_the_interval(tmp_path: Path) -> None:
+async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     dirty = [bench.log(f"dirty {number}") for number in range(5)]
     urgent = bench.log("urgent")
@@ -177,7 +177,7 @@ async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: 
 
 
 @in_loop
-async def test_an_unexpected_failure_is_told_as_one_of_the_sync(
+async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     bench = Bench(tmp_path)
@@ -197,7 +197,7 @@ async def test_an_unexpected_failure_is_told_as_one_of_the_sync(
 
 
 @in_loop
-async def test_a_log_that_goes_away_is_not_synced(tmp_path: Path) -> None:
+async def test_a_forgotten_log_is_not_synced(tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     log = bench.log("a")
     bench.write(log)
@@ -211,7 +211,7 @@ async def test_a_log_that_goes_away_is_not_synced(tmp_path: Path) -> None:
     bench.pool.close()
 
 
-def test_callbacks_run_in_order_up_to_what_is_synced() -> None:
+def test_callbacks_run_in_order_up_to_the_synced_offset() -> None:
     waiting = Acknowledgements()
     called: list[tuple[int, KafkaError | None]] = []
     waiting.release(100)
@@ -224,7 +224,7 @@ def test_callbacks_run_in_order_up_to_what_is_synced() -> None:
     assert len(waiting) == 1
 
 
-def test_after_a_failure_all_have_its_error_and_nobody_waits() -> None:
+def test_a_failure_is_delivered_once_to_every_waiter() -> None:
     waiting = Acknowledgements()
     errors: list[KafkaError | None] = []
     waiting.add(3, errors.append)
@@ -237,7 +237,7 @@ def test_after_a_failure_all_have_its_error_and_nobody_waits() -> None:
     assert len(waiting) == 0
 
 
-def test_a_callback_may_wait_for_more() -> None:
+def test_a_callback_may_register_another() -> None:
     waiting = Acknowledgements()
     called: list[int] = []
 

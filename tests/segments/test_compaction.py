@@ -1,4 +1,4 @@
-"""The compaction of batches, held against a plain model of it."""
+"""Batch compaction, checked against a simple model."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BATCHES = st.lists(st.lists(st.tuples(KEYS, VALUES), min_size=1, max_size=5), mi
 
 
 def batches_of(logs: list[list[tuple[bytes | None, bytes | None]]], codec: Codec = Codec.NONE) -> list[bytes]:
-    """A batch for each list of keys and values, by producer 7, at offsets that follow on each other."""
+    """A batch for each list of keys and values, by producer 7, at consecutive offsets."""
     batches, offset = [], 0
     for entries in logs:
         records = [Record(offset + at, 10 + offset + at, key, value) for at, (key, value) in enumerate(entries)]
@@ -69,7 +69,7 @@ def records_of(batches: list[bytes]) -> list[Record]:
 
 
 @given(BATCHES, st.sampled_from([Codec.NONE, Codec.GZIP]))
-def test_the_last_value_of_each_key_stays_as_it_was_and_nothing_else(
+def test_only_the_last_value_of_each_key_is_kept(
     logs: list[list[tuple[bytes | None, bytes | None]]], codec: Codec
 ) -> None:
     batches = batches_of(logs, codec)
@@ -78,7 +78,7 @@ def test_the_last_value_of_each_key_stays_as_it_was_and_nothing_else(
 
 
 @given(BATCHES, st.integers(1, 4))
-def test_with_little_memory_several_rounds_lose_no_last_value(
+def test_a_small_key_limit_loses_no_last_value(
     logs: list[list[tuple[bytes | None, bytes | None]]], max_keys: int
 ) -> None:
     batches = batches_of(logs)
@@ -92,7 +92,7 @@ def test_with_little_memory_several_rounds_lose_no_last_value(
 
 
 @given(BATCHES, BATCHES)
-def test_what_was_compacted_before_is_only_held_against_what_came_since(
+def test_incremental_compaction_equals_full_compaction(
     before: list[list[tuple[bytes | None, bytes | None]]], since: list[list[tuple[bytes | None, bytes | None]]]
 ) -> None:
     batches = batches_of(before + since)
@@ -102,7 +102,7 @@ def test_what_was_compacted_before_is_only_held_against_what_came_since(
 
 
 @given(BATCHES)
-def test_batches_keep_their_place_and_producer_and_compacting_again_changes_nothing(
+def test_batches_keep_their_offsets_and_producer_and_compacting_again_changes_nothing(
     logs: list[list[tuple[bytes | None, bytes | None]]],
 ) -> None:
     batches = batches_of(logs)
@@ -119,7 +119,7 @@ def test_batches_keep_their_place_and_producer_and_compacting_again_changes_noth
     assert compact(once) == once
 
 
-def test_a_tombstone_goes_once_its_time_is_over() -> None:
+def test_a_tombstone_is_removed_when_its_retention_expires() -> None:
     batches = batches_of([[(b"a", b"1"), (b"b", b"2")], [(b"a", None)], [(b"c", b"3")]])
     once = compact(batches)
     assert [(record.offset, record.value) for record in records_of(once)] == [(1, b"2"), (2, None), (3, b"3")]
@@ -129,12 +129,12 @@ def test_a_tombstone_goes_once_its_time_is_over() -> None:
     assert [record.offset for record in records_of(compact(once, by=rules(NOW_MS + RETENTION_MS)))] == [1, 3]
 
 
-def test_a_tombstone_takes_its_key_with_it_while_it_waits() -> None:
+def test_a_retained_tombstone_removes_earlier_values_of_its_key() -> None:
     once = compact(batches_of([[(b"a", b"1")], [(b"a", None)]]))
     assert [(record.offset, record.value) for record in records_of(once)] == [(1, None)]
 
 
-def test_the_last_batch_of_a_producer_stays_empty() -> None:
+def test_a_producers_last_batch_is_kept_even_when_empty() -> None:
     batches = batches_of([[(b"a", b"1")], [(b"a", b"2")], [(b"a", b"3")]])
     kept = [decode_batch(batch) for batch in compact(batches, by=rules(p7=1))]
     assert [(batch.header.base_offset, len(batch.records)) for batch in kept] == [(1, 0), (2, 1)]
@@ -142,7 +142,7 @@ def test_the_last_batch_of_a_producer_stays_empty() -> None:
     assert kept[0].header.max_timestamp == 11
 
 
-def test_the_last_batch_of_a_segment_stays_where_a_later_segment_has_its_key() -> None:
+def test_a_segments_last_batch_is_kept_even_when_empty() -> None:
     first, second = batches_of([[(b"a", b"1")], [(b"a", b"2")]])
     newest = noted([first, second])
     (empty,) = compact([first], newest)
@@ -151,7 +151,7 @@ def test_the_last_batch_of_a_segment_stays_where_a_later_segment_has_its_key() -
 
 
 def forged(record: bytes, offset: int) -> bytes:
-    """A batch of one record as its producer packed it, however that was."""
+    """A batch of one raw record, which may be malformed."""
     header = parse_header(encode_batch([Record(offset, 10, b"a", b"")]))
     return bytes(pack(header, record, Codec.ZSTD))
 
@@ -161,11 +161,11 @@ def forged(record: bytes, offset: int) -> bytes:
     [b"\x0e\0\0\x0a\2a\1\0", b"\x0e\0\0\5\2a\1\0", b"\x7e\0\0\0\2a\1\0", bytes(MAX_UNPACKED_BYTES + 1)],
     ids=["numbered 5", "numbered -3", "cut", "endless"],
 )
-def test_a_batch_that_cannot_be_read_stays_and_takes_nothing_with_it(record: bytes) -> None:
+def test_an_unreadable_batch_is_kept_and_supersedes_nothing(record: bytes) -> None:
     first, last = batches_of([[(b"a", b"1")], [(b"a", b"2")], [(b"b", b"3")]])[::2]
     bad = forged(record, 1)
     assert compact_bytes([first, bad, last]) == [first, bad, last]
 
 
-def test_a_record_without_a_key_goes() -> None:
+def test_a_record_without_a_key_is_removed() -> None:
     assert [record.offset for record in records_of(compact(batches_of([[(None, b"1"), (b"a", b"2")]])))] == [1]

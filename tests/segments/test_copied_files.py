@@ -1,4 +1,4 @@
-"""A sealed segment's files come part by part, and count only when all of them are there."""
+"""A sealed segment's files are copied in parts, and only become visible when all are complete."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def write(folder: PartitionFolder, suffix: str, position: int, data: bytes) -> N
     write_part(FILES, copied_path(folder, 3, 2, suffix), position, data)
 
 
-def test_a_copy_counts_when_it_is_whole(folder: PartitionFolder) -> None:
+def test_a_copy_is_only_visible_once_it_is_finished(folder: PartitionFolder) -> None:
     begin_copy(FILES, folder, 3, 2)
     write(folder, LOG, 0, b"first")
     write(folder, LOG, 5, b"second")
@@ -34,7 +34,7 @@ def test_a_copy_counts_when_it_is_whole(folder: PartitionFolder) -> None:
     assert read_part(FILES, copied_path(folder, 3, 2, LOG), 5, 8) == b"sec"
 
 
-def test_a_copy_that_was_cut_off_leaves_nothing_to_the_next_one(folder: PartitionFolder) -> None:
+def test_an_interrupted_copy_does_not_affect_the_next(folder: PartitionFolder) -> None:
     begin_copy(FILES, folder, 3, 2)
     write(folder, LOG, 0, b"first")
     write(folder, INDEX, 0, b"old")

@@ -44,7 +44,7 @@ class _Attempt:
 
 
 class _Model:
-    """What one partition must hold: the attempts of its present log, of which those up to `acknowledged` are safe."""
+    """The expected content of a partition: the attempts in its log. Those up to `acknowledged` must survive."""
 
     def __init__(self, index: int, durability: Durability) -> None:
         self.index = index
@@ -104,7 +104,7 @@ class _History:
                 model.acknowledged = partition.high_watermark
 
     async def _live(self) -> None:
-        """A life of the store: random steps, and one of four ends."""
+        """One run of the store: random steps, then one of four ways to end."""
         end = self.chance.choice(["stop", "kill", "power", "power in a call"])
         if end == "power in a call":
             self.disk.power_off(after_calls=self.chance.randint(1, STEPS * 3))

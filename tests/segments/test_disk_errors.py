@@ -1,4 +1,4 @@
-"""Disks that are full, refuse or lose: nothing is acknowledged that isn't there, reads go on, writes resume."""
+"""Full and failing disks. Only stored data is acknowledged, reads keep working, and writes resume."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NEVER = LogConfig(durability=Durability.NEVER)
 
 @pytest.mark.parametrize("room", [0, 1, 60, 61, 70])
 @in_loop
-async def test_a_full_disk_refuses_and_resumes_by_itself(tmp_path: Path, room: int) -> None:
+async def test_a_full_disk_refuses_appends_and_resumes_by_itself(tmp_path: Path, room: int) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -58,7 +58,7 @@ async def test_a_full_disk_refuses_and_resumes_by_itself(tmp_path: Path, room: i
 
 
 @in_loop
-async def test_a_disk_with_room_again_counts_as_writable_before_anybody_writes(tmp_path: Path) -> None:
+async def test_a_disk_counts_as_writable_as_soon_as_it_has_space_again(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -73,7 +73,7 @@ async def test_a_disk_with_room_again_counts_as_writable_before_anybody_writes(t
 
 @pytest.mark.parametrize("call", ["mkdir", "open", "pwrite"])
 @in_loop
-async def test_a_first_append_that_fails_on_the_way_can_be_made_again(tmp_path: Path, call: str) -> None:
+async def test_a_failed_first_append_can_be_retried(tmp_path: Path, call: str) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -91,8 +91,8 @@ async def test_a_first_append_that_fails_on_the_way_can_be_made_again(tmp_path: 
 
 
 @in_loop
-async def test_a_batch_that_was_refused_is_not_there_after_a_kill(tmp_path: Path) -> None:
-    """A write that fails though all of it has arrived: producers were told that nothing was written."""
+async def test_a_refused_batch_does_not_reappear_after_a_kill(tmp_path: Path) -> None:
+    """The write fails although all its bytes reached the file. The producer was told that nothing was written."""
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -110,7 +110,7 @@ async def test_a_batch_that_was_refused_is_not_there_after_a_kill(tmp_path: Path
 
 
 @in_loop
-async def test_leftovers_that_cannot_be_cut_keep_the_partition_refusing(tmp_path: Path) -> None:
+async def test_appends_are_refused_until_a_partial_write_can_be_truncated(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -127,7 +127,7 @@ async def test_leftovers_that_cannot_be_cut_keep_the_partition_refusing(tmp_path
 
 
 @in_loop
-async def test_reading_errors_are_told_and_pass(tmp_path: Path) -> None:
+async def test_read_errors_are_reported_and_do_not_persist(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store, config=NEVER)
@@ -144,7 +144,7 @@ async def test_reading_errors_are_told_and_pass(tmp_path: Path) -> None:
 
 
 async def break_a_sync(disk: CrashDisk, partition: Partition) -> list[tuple[Partition, str]]:
-    """Two batches on disk, then two whose sync fails. Returns whom the partition has told."""
+    """Two batches on disk, then two whose sync fails. Returns the partition's ``on_full`` calls."""
     told: list[tuple[Partition, str]] = []
     partition.on_full = lambda *said: told.append(said)
     await append_durably(partition, "a", timestamps=[5], producer=Producer(7, 0, 0))
@@ -186,7 +186,7 @@ async def test_a_failed_sync_ends_the_segment_where_the_last_one_succeeded(tmp_p
 
 
 @in_loop
-async def test_after_a_failed_sync_and_a_crash_what_was_acknowledged_is_there(tmp_path: Path) -> None:
+async def test_acknowledged_records_survive_a_failed_sync_and_a_crash(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     await break_a_sync(disk, a_partition(store))
@@ -200,7 +200,7 @@ async def test_after_a_failed_sync_and_a_crash_what_was_acknowledged_is_there(tm
 
 
 @in_loop
-async def test_a_clean_stop_after_a_failed_sync_is_not_taken_for_clean(tmp_path: Path) -> None:
+async def test_a_stop_after_a_failed_sync_does_not_count_as_clean(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     await break_a_sync(disk, a_partition(store))
@@ -213,7 +213,7 @@ async def test_a_clean_stop_after_a_failed_sync_is_not_taken_for_clean(tmp_path:
 
 
 @in_loop
-async def test_under_interval_a_failed_sync_takes_back_what_was_seen(tmp_path: Path) -> None:
+async def test_with_fsync_interval_a_failed_sync_rolls_back_visible_records(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
     partition = a_partition(store, config=LogConfig(durability=Durability.INTERVAL))
@@ -246,7 +246,7 @@ async def test_a_sync_that_fails_during_a_seal_seals_the_last_synced_end(tmp_pat
     ("call", "path"), [("pwrite", ".index"), ("pwrite", ".producers"), ("replace", ""), ("open", ".index")]
 )
 @in_loop
-async def test_a_segment_is_sealed_though_what_belongs_to_it_cannot_be_written(
+async def test_a_segment_is_sealed_even_if_its_auxiliary_files_cannot_be_written(
     tmp_path: Path, call: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
@@ -279,7 +279,7 @@ async def test_a_slow_write_is_counted(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @in_loop
-async def test_the_log_says_once_that_a_partition_is_refused(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_repeated_write_failures_are_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)

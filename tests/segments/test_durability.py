@@ -1,4 +1,4 @@
-"""When an append counts as safe, under each way to sync."""
+"""When an append counts as durable, in each fsync mode."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ NEVER = LogConfig(durability=Durability.NEVER)
 
 
 async def a_few_turns() -> None:
-    """Let the loop and the threads go on, as far as they can."""
+    """Give the loop and the threads time to run."""
     for _ in range(20):
         await asyncio.sleep(0.001)
 
 
 @in_loop
-async def test_while_syncs_are_held_back_nothing_is_acknowledged_or_seen(tmp_path: Path) -> None:
+async def test_nothing_is_acknowledged_or_visible_while_a_sync_is_blocked(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -75,7 +75,7 @@ async def test_names_of_new_files_are_synced_before_the_first_acknowledgement(tm
 
 
 @in_loop
-async def test_one_sync_serves_all_that_has_gathered(tmp_path: Path) -> None:
+async def test_one_sync_covers_all_pending_appends(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -92,7 +92,7 @@ async def test_one_sync_serves_all_that_has_gathered(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_what_comes_during_a_sync_waits_for_the_next(tmp_path: Path) -> None:
+async def test_an_append_during_a_sync_waits_for_the_next(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -111,7 +111,7 @@ async def test_what_comes_during_a_sync_waits_for_the_next(tmp_path: Path) -> No
 
 
 @in_loop
-async def test_without_a_sync_per_batch_appends_are_acknowledged_and_seen_at_once(tmp_path: Path) -> None:
+async def test_without_a_sync_per_batch_appends_are_acknowledged_and_visible_at_once(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     disk.calls.clear()
@@ -125,7 +125,7 @@ async def test_without_a_sync_per_batch_appends_are_acknowledged_and_seen_at_onc
 
 
 @in_loop
-async def test_with_interval_files_are_synced_within_it(tmp_path: Path) -> None:
+async def test_fsync_interval_syncs_files_periodically(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=5)
     partitions = [a_partition(store, config=INTERVAL, index=index) for index in range(5)]
@@ -139,7 +139,7 @@ async def test_with_interval_files_are_synced_within_it(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_with_never_only_a_stop_syncs(tmp_path: Path) -> None:
+async def test_with_fsync_never_only_a_stop_syncs(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
     partition = a_partition(store, config=NEVER)
@@ -174,7 +174,7 @@ async def test_flush_messages_syncs_with_the_append_that_reaches_it(tmp_path: Pa
 
 
 @in_loop
-async def test_flush_ms_syncs_when_the_oldest_entry_is_so_old(tmp_path: Path) -> None:
+async def test_flush_ms_triggers_a_sync_after_its_delay(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, flush_ms=5))
     for _ in range(2):
@@ -200,7 +200,7 @@ async def test_a_segment_is_sealed_only_when_it_is_synced(tmp_path: Path) -> Non
 
 
 @in_loop
-async def test_the_way_to_sync_can_be_changed_while_the_partition_is_in_use(tmp_path: Path) -> None:
+async def test_the_fsync_mode_can_be_changed_while_the_partition_is_in_use(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     append(partition, "a")
@@ -234,7 +234,7 @@ async def test_other_partitions_are_read_while_one_is_stuck_in_a_sync(tmp_path: 
 
 @pytest.mark.parametrize("seed", range(4))
 @in_loop
-async def test_sealed_segments_are_synced_in_the_end_even_with_never(tmp_path: Path, seed: int) -> None:
+async def test_a_stop_syncs_sealed_segments_even_with_fsync_never(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)
     image = Image()

@@ -1,4 +1,4 @@
-"""What a chain's facts say about who led before."""
+"""What a chain's facts say about the previous leader."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ SECOND = SealedSegment(2, 2, 1, 10, 20, 700, 5, 10, (2,))
         ([FIRST], OpenSegment(2, 1, 0, 10, (1,)), False),
         ([FIRST], OpenSegment(2, 2, 1, 10, (2,)), True),
         ([FIRST], OpenSegment(3, 1, 2, 10, (1,)), True),  # node 2 led segment 2, and got no records
-        ([], OpenSegment(3, 1, 2, 20, (1,)), True),  # retention has removed all before
+        ([], OpenSegment(3, 1, 2, 20, (1,)), True),  # retention removed all earlier segments
         ([replace(SECOND, leader_epoch=1)], OpenSegment(4, 2, 1, 30, (2,)), False),  # 3 was compacted away
-        ([FIRST], OpenSegment(2, 1, 1, 10, (1,)), False),  # the same leader goes on after a recovery
+        ([FIRST], OpenSegment(2, 1, 1, 10, (1,)), False),  # the same leader continues after a recovery
     ],
 )
 def test_a_partition_is_taken_over_from_the_last_leader_even_if_that_one_got_no_records(

@@ -1,4 +1,4 @@
-"""A process that is killed right after a failed sync: the next one must not take the system's cache for the disk."""
+"""After a failed sync and a kill, the next process must not mistake the page cache for durable data."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from support.segment_stores import (
 
 @pytest.mark.parametrize("seed", range(20))
 @in_loop
-async def test_what_a_start_finds_after_a_failed_sync_survives_a_power_loss(tmp_path: Path, seed: int) -> None:
+async def test_data_recovered_after_a_failed_sync_survives_a_power_loss(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)

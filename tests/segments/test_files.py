@@ -12,7 +12,7 @@ from walrusmq.segments.files import OsFiles
 files = OsFiles()
 
 
-def test_a_file_is_made_only_when_asked_for(tmp_path: Path) -> None:
+def test_a_file_is_only_created_on_request(tmp_path: Path) -> None:
     path = str(tmp_path / "a")
     with pytest.raises(FileNotFoundError):
         files.open(path)
@@ -21,7 +21,7 @@ def test_a_file_is_made_only_when_asked_for(tmp_path: Path) -> None:
     assert files.exists(path)
 
 
-def test_what_is_written_at_a_position_is_read_there(tmp_path: Path) -> None:
+def test_positional_writes_and_reads_round_trip(tmp_path: Path) -> None:
     fd = files.open(str(tmp_path / "a"), create=True)
     assert files.pwrite(fd, memoryview(b"walrus"), 10) == 6
     assert files.pread(fd, 100, 10) == b"walrus"
@@ -33,13 +33,13 @@ def test_what_is_written_at_a_position_is_read_there(tmp_path: Path) -> None:
     files.close(fd)
 
 
-def test_sizes_are_known_by_path(tmp_path: Path) -> None:
+def test_sizes_are_looked_up_by_path(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"12345")
     assert files.size_of(str(tmp_path / "a")) == 5
     assert files.size_of(str(tmp_path / "b")) is None
 
 
-def test_a_rename_takes_the_place_of_what_was_there(tmp_path: Path) -> None:
+def test_a_rename_replaces_the_target(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"new")
     (tmp_path / "b").write_bytes(b"old")
     files.replace(str(tmp_path / "a"), str(tmp_path / "b"))
@@ -48,7 +48,7 @@ def test_a_rename_takes_the_place_of_what_was_there(tmp_path: Path) -> None:
     assert (tmp_path / "b").read_bytes() == b"new"
 
 
-def test_a_folder_that_is_there_is_made_without_an_error(tmp_path: Path) -> None:
+def test_mkdir_accepts_an_existing_folder(tmp_path: Path) -> None:
     files.mkdir(str(tmp_path / "f"))
     files.mkdir(str(tmp_path / "f"))
     (tmp_path / "file").touch()
@@ -56,7 +56,7 @@ def test_a_folder_that_is_there_is_made_without_an_error(tmp_path: Path) -> None
         files.mkdir(str(tmp_path / "file"))
 
 
-def test_a_tree_goes_with_all_in_it_but_not_with_what_it_links_to(tmp_path: Path) -> None:
+def test_removing_a_tree_does_not_follow_symlinks(tmp_path: Path) -> None:
     kept = tmp_path / "kept"
     kept.mkdir()
     (kept / "precious").touch()
@@ -70,7 +70,7 @@ def test_a_tree_goes_with_all_in_it_but_not_with_what_it_links_to(tmp_path: Path
     assert (kept / "precious").exists()
 
 
-def test_free_room_is_a_number_of_bytes(tmp_path: Path) -> None:
+def test_free_space_is_reported(tmp_path: Path) -> None:
     assert files.free_bytes(str(tmp_path)) > 0
 
 

@@ -9,11 +9,11 @@ from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append
 from walrusmq.segments.held_segments import HeldSegment
 
 LENGTH_AT = 8
-"""Where a batch's header has its length."""
+"""The position of the length field in a batch header."""
 
 
 @in_loop
-async def test_a_damaged_header_is_sent_as_it_is_like_one_in_the_leaders_own_files(tmp_path: Path) -> None:
+async def test_a_batch_with_a_damaged_header_is_sent_unchanged(tmp_path: Path) -> None:
     image = Image()
     store = a_store(tmp_path)
     partition = a_partition(store, image)

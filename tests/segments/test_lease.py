@@ -1,4 +1,4 @@
-"""A node without a lease appends nothing, whatever calls for it, and doesn't claim to know where a log ends."""
+"""A node without a lease appends nothing, and doesn't claim to know where a log ends."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from walrusmq.protocol.records.batch import Producer
 
 
 @in_loop
-async def test_an_append_needs_a_lease_that_hasnt_run_out(tmp_path: Path) -> None:
+async def test_an_append_needs_an_unexpired_lease(tmp_path: Path) -> None:
     clock = StillClock()
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)
@@ -31,8 +31,8 @@ async def test_an_append_needs_a_lease_that_hasnt_run_out(tmp_path: Path) -> Non
 
 
 @in_loop
-async def test_without_a_lease_no_consumer_is_told_that_its_offset_doesnt_exist(tmp_path: Path) -> None:
-    """Another node may have appended it. The consumer would begin anew, and read everything again."""
+async def test_without_a_lease_no_offset_is_reported_as_out_of_range(tmp_path: Path) -> None:
+    """Another node may have appended it. The consumer would reset its offset and read everything again."""
     clock = StillClock()
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)
@@ -48,7 +48,7 @@ async def test_without_a_lease_no_consumer_is_told_that_its_offset_doesnt_exist(
 
 
 @in_loop
-async def test_what_a_producer_sent_behind_a_refused_batch_is_no_gap(tmp_path: Path) -> None:
+async def test_a_batch_after_a_refused_one_is_not_treated_as_a_gap(tmp_path: Path) -> None:
     clock = StillClock()
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)

@@ -1,4 +1,4 @@
-"""Looking for times in batches that can't be unpacked, or whose header lies."""
+"""Timestamp lookups in batches that can't be unpacked, or whose header lies."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NEVER = LogConfig(durability=Durability.NEVER)
 
 
 def changed(raw: bytearray, at: int, value: bytes) -> memoryview:
-    """A batch with other header bytes and the checksum that goes with them."""
+    """A batch with modified header bytes and a matching checksum."""
     raw[at : at + len(value)] = value
     raw[CRC_AT : CRC_AT + 4] = crc32c(memoryview(raw)[CRC_COVERS_FROM:]).to_bytes(4)
     return memoryview(raw)
@@ -33,7 +33,7 @@ def changed(raw: bytearray, at: int, value: bytes) -> memoryview:
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.ZSTD])
 @in_loop
-async def test_a_batch_that_cannot_be_unpacked_is_found_as_a_whole(tmp_path: Path, codec: Codec) -> None:
+async def test_a_batch_that_cannot_be_unpacked_is_matched_by_its_header(tmp_path: Path, codec: Codec) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)
@@ -50,7 +50,7 @@ async def test_a_batch_that_cannot_be_unpacked_is_found_as_a_whole(tmp_path: Pat
 
 
 @in_loop
-async def test_a_header_that_claims_a_later_time_than_its_records_leads_nowhere(tmp_path: Path) -> None:
+async def test_a_lookup_skips_a_batch_whose_header_overstates_its_timestamp(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)
@@ -67,7 +67,7 @@ async def test_a_header_that_claims_a_later_time_than_its_records_leads_nowhere(
 
 
 @in_loop
-async def test_headers_that_claim_later_times_than_their_records_cost_a_lookup_and_a_rollover_little(
+async def test_overstated_timestamps_cause_bounded_work_in_lookups_and_rollovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = a_store(tmp_path)
@@ -91,7 +91,7 @@ async def test_headers_that_claim_later_times_than_their_records_cost_a_lookup_a
 
 
 @in_loop
-async def test_the_middle_of_a_batch_can_be_the_logs_start(tmp_path: Path) -> None:
+async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, None, NEVER)
     append(partition, *"abc", timestamps=[5, 3, 4])
@@ -104,7 +104,7 @@ async def test_the_middle_of_a_batch_can_be_the_logs_start(tmp_path: Path) -> No
 
 @asynccontextmanager
 async def held_searches(store: SegmentStore) -> AsyncIterator[None]:
-    """As if somebody else's search took long."""
+    """Block the search thread, as another slow search would."""
     may_go_on = threading.Event()
     holding = store.shared.searches.run(lambda: may_go_on.wait(PATIENCE_S))
     yield
@@ -113,7 +113,7 @@ async def held_searches(store: SegmentStore) -> AsyncIterator[None]:
 
 
 @in_loop
-async def test_all_goes_on_while_a_search_takes_long_and_its_file_stays_open(tmp_path: Path) -> None:
+async def test_a_slow_search_blocks_nothing_and_keeps_its_file_open(tmp_path: Path) -> None:
     store = a_store(tmp_path, max_open_files=1)
     image = Image()
     partition, other = a_partition(store, image, NEVER), a_partition(store, index=1)
@@ -125,12 +125,12 @@ async def test_all_goes_on_while_a_search_takes_long_and_its_file_stays_open(tmp
         assert not searching.done()
         assert store.shared.handles.pinned
     assert await searching == (2, 1)
-    await until(lambda: not store.shared.handles.pinned)  # the sealed log may still be synced
+    await until(lambda: not store.shared.handles.pinned)  # the sealed log may still be syncing
     await store.stop()
 
 
 @in_loop
-async def test_a_segment_that_is_sealed_while_those_before_it_are_searched_is_searched_too(tmp_path: Path) -> None:
+async def test_a_segment_sealed_during_a_search_is_searched_too(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)
@@ -147,8 +147,8 @@ async def test_a_segment_that_is_sealed_while_those_before_it_are_searched_is_se
 
 
 @in_loop
-async def test_an_endless_batch_is_searched_without_making_its_records(tmp_path: Path) -> None:
-    """Objects would take many times the bytes that the records came in."""
+async def test_a_huge_batch_is_searched_without_creating_record_objects(tmp_path: Path) -> None:
+    """Objects would take many times as much memory as the encoded records."""
     store = a_store(tmp_path)
     partition = a_partition(store, None, NEVER)
     count = 50_000

@@ -54,7 +54,7 @@ async def test_appends_get_dense_offsets(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_offset_and_epoch_are_patched_into_the_batch_that_came_in(tmp_path: Path) -> None:
+async def test_offset_and_epoch_are_patched_into_the_incoming_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)
@@ -127,7 +127,7 @@ async def test_with_log_append_time_batches_get_the_brokers_clock(tmp_path: Path
 
 
 @in_loop
-async def test_with_create_time_a_producer_cannot_set_the_brokers_bit(tmp_path: Path) -> None:
+async def test_with_create_time_a_producer_cannot_set_the_log_append_time_flag(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     raw = batch("a")
@@ -138,7 +138,7 @@ async def test_with_create_time_a_producer_cannot_set_the_brokers_bit(tmp_path: 
 
 
 @in_loop
-async def test_a_repeat_is_answered_with_its_first_offset(tmp_path: Path) -> None:
+async def test_a_duplicate_is_answered_with_its_original_offset(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
     await append_durably(partition, "a", producer=Producer(7, 0, 0))
@@ -174,7 +174,7 @@ async def test_producers_are_remembered_across_rollovers_and_restarts(tmp_path: 
 
 
 @in_loop
-async def test_a_stopped_segment_takes_no_appends(tmp_path: Path) -> None:
+async def test_a_stopped_segment_rejects_appends(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image)
@@ -226,7 +226,7 @@ async def test_sealing_twice_gives_the_same_facts(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_each_threshold_is_due_at_once_and_urgent_at_twice(tmp_path: Path) -> None:
+async def test_a_rollover_is_due_at_the_threshold_and_urgent_at_twice_the_threshold(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     size = len(batch("x"))
     for reason, config, steps in [
@@ -261,7 +261,7 @@ async def test_age_counts_from_the_first_entry(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_leader_epochs_are_held_to_the_partitions(tmp_path: Path) -> None:
+async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)
@@ -278,7 +278,7 @@ async def test_leader_epochs_are_held_to_the_partitions(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_a_removed_partition_answers_everybody_who_waits(tmp_path: Path) -> None:
+async def test_removing_a_partition_notifies_all_waiters(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
     woken = []

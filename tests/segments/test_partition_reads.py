@@ -34,7 +34,7 @@ from walrusmq.segments.partition import Partition
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
-#: Batches by (entries, bytes of each value), below, at and above what an index entry and a step of a walk span.
+#: Batches as (entries, bytes per value), with sizes around the index interval and the step of a log walk.
 shapes = st.lists(
     st.one_of(
         st.tuples(st.integers(1, 9), st.integers(0, 40)),
@@ -62,7 +62,7 @@ async def build(partition: Partition, image: Image, shape: list[object]) -> list
 
 @settings(max_examples=40, deadline=None)
 @given(shapes, st.data())
-def test_a_read_is_whole_batches_from_the_one_with_the_offset(
+def test_a_read_returns_whole_batches_starting_with_the_one_that_holds_the_offset(
     tmp_path_factory: pytest.TempPathFactory, shape: list[object], data: st.DataObject
 ) -> None:
     some_bytes = data.draw(st.integers(0, 60_000))
@@ -173,7 +173,7 @@ async def test_below_the_log_start_nothing_is_served(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_a_watcher_is_told_when_the_high_watermark_moves(tmp_path: Path) -> None:
+async def test_a_watcher_is_notified_when_the_high_watermark_moves(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     marks = []
     for index, config in enumerate([LogConfig(), NEVER]):
@@ -218,7 +218,7 @@ class CountingReads(OsFiles):
 
 
 @in_loop
-async def test_a_consumer_that_follows_the_end_walks_over_nothing(tmp_path: Path) -> None:
+async def test_reading_at_the_tail_needs_no_header_reads(tmp_path: Path) -> None:
     files = CountingReads()
     store = a_store(tmp_path, files)
     partition = a_partition(store, config=NEVER)
@@ -234,7 +234,7 @@ async def test_a_consumer_that_follows_the_end_walks_over_nothing(tmp_path: Path
 
 
 @in_loop
-async def test_the_middle_of_a_long_chain_costs_what_its_end_costs(tmp_path: Path) -> None:
+async def test_any_offset_in_a_long_chain_is_found_with_one_read(tmp_path: Path) -> None:
     files = CountingReads()
     store = a_store(tmp_path, files)
     image = Image()
@@ -255,7 +255,7 @@ async def test_the_middle_of_a_long_chain_costs_what_its_end_costs(tmp_path: Pat
 
 
 @in_loop
-async def test_reads_by_time_find_the_first_record_as_late(tmp_path: Path) -> None:
+async def test_a_timestamp_lookup_finds_the_first_record_at_or_after_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image, NEVER)

@@ -1,4 +1,4 @@
-"""What is done with a batch before its append, and what is refused then."""
+"""How a batch is checked and converted before it is appended."""
 
 from __future__ import annotations
 
@@ -48,27 +48,29 @@ def of_keys(*keys: bytes | None, codec: Codec = Codec.NONE, timestamps: Sequence
         (LogConfig(compaction=Compaction(), codec=Codec.LZ4), Codec.LZ4, True),
     ],
 )
-def test_a_batch_is_prepared_for_keys_and_for_another_codec(config: LogConfig, codec: Codec, is_needed: bool) -> None:
+def test_only_compaction_and_a_different_codec_require_preparation(
+    config: LogConfig, codec: Codec, is_needed: bool
+) -> None:
     assert needs_preparation(of_keys(b"k", codec=codec), config) is is_needed
 
 
-def test_what_is_too_short_for_a_batch_is_left_to_the_append_to_refuse() -> None:
+def test_a_truncated_batch_is_left_for_the_append_to_refuse() -> None:
     assert not needs_preparation(memoryview(b"short"), LogConfig(codec=Codec.GZIP))
 
 
-def test_a_batch_comes_out_in_the_codec_of_its_topic() -> None:
+def test_a_batch_is_recompressed_with_the_topics_codec() -> None:
     sent = of_keys(b"k", None, codec=Codec.LZ4)
     out = prepared(sent, LogConfig(codec=Codec.ZSTD), NOW_MS)
     assert check_batch(out).codec == Codec.ZSTD
     assert decode_batch(out).records == decode_batch(sent).records
 
 
-def test_a_batch_in_that_codec_comes_out_as_it_came() -> None:
+def test_a_batch_already_in_the_topics_codec_is_unchanged() -> None:
     sent = of_keys(b"k", codec=Codec.ZSTD)
     assert bytes(prepared(sent, LogConfig(codec=Codec.ZSTD, compaction=Compaction()), NOW_MS)) == bytes(sent)
 
 
-def test_records_without_a_key_are_named() -> None:
+def test_records_without_a_key_are_listed_in_the_error() -> None:
     with pytest.raises(RecordsWithoutKey) as caught:
         prepared(of_keys(None, b"k", None, b"", codec=Codec.GZIP), KEYED, NOW_MS)
     assert isinstance(caught.value, InvalidRecord)
@@ -79,7 +81,7 @@ def test_an_empty_key_is_a_key() -> None:
     assert prepared(of_keys(b""), KEYED, NOW_MS)
 
 
-def test_timestamps_out_of_range_come_before_keys_and_both_are_named() -> None:
+def test_timestamp_errors_take_precedence_over_key_errors_and_both_are_listed() -> None:
     config = LogConfig(compaction=Compaction(), timestamp_before_max_ms=1000, timestamp_after_max_ms=1000)
     times = [NOW_MS - 1001, NOW_MS, NOW_MS + 1001, NOW_MS]
     with pytest.raises(RecordsOutOfTime) as caught:
@@ -97,7 +99,7 @@ def test_timestamps_out_of_range_come_before_keys_and_both_are_named() -> None:
         LogConfig(codec=Codec.GZIP, timestamp_before_max_ms=1),
     ],
 )
-def test_timestamps_are_no_matter_where_the_broker_sets_them_or_there_are_none(config: LogConfig) -> None:
+def test_timestamps_are_not_checked_if_the_broker_sets_them_or_they_are_absent(config: LogConfig) -> None:
     timestamp = 0 if config.timestamp_type is TimestampType.LOG_APPEND_TIME else NO_TIMESTAMP
     assert prepared(of_keys(b"k", timestamps=[timestamp]), config, NOW_MS)
 
@@ -109,7 +111,7 @@ def test_the_error_for_timestamps_names_the_records() -> None:
     assert list(caught.value.faults) == [1]
 
 
-def test_a_batch_is_held_to_the_size_limit_as_it_came_and_as_it_comes_out() -> None:
+def test_the_size_limit_applies_before_and_after_recompression() -> None:
     large = of_keys(*[b"k"] * 10)
     config = LogConfig(codec=Codec.GZIP, max_message_bytes=len(large) - 1)
     with pytest.raises(MessageTooLarge):
@@ -135,13 +137,13 @@ def test_a_record_that_is_numbered_wrongly_is_refused(number: bytes) -> None:
         prepared(memoryview(wrong), KEYED, NOW_MS)
 
 
-def test_a_header_gets_the_largest_timestamp_of_its_records_whatever_it_claimed() -> None:
+def test_the_max_timestamp_in_the_header_is_corrected_from_the_records() -> None:
     batch = of_keys(b"k", b"l", timestamps=[NOW_MS - 5, NOW_MS - 9])
     set_max_timestamp(batch, NOW_MS + 60_000)
     assert check_batch(prepared(batch, KEYED, NOW_MS)).max_timestamp == NOW_MS - 5
 
 
-def test_of_endless_faults_the_first_are_named_and_all_are_counted() -> None:
+def test_an_error_lists_the_first_faulty_records_and_counts_them_all() -> None:
     with pytest.raises(RecordsWithoutKey, match="5000 records") as caught:
         prepared(of_keys(*[None] * 5000), KEYED, NOW_MS)
     assert list(caught.value.faults) == list(range(MAX_REPORTED_FAULTS))

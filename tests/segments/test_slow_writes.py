@@ -1,4 +1,4 @@
-"""A disk whose writes stall: a thread waits for them, and an append is all or nothing as ever."""
+"""When disk writes stall, they move to a thread. Appends stay atomic."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ def be_slow(partition: Partition) -> None:
 
 
 async def turns() -> None:
-    """Let the loop begin what is to begin."""
+    """Let the loop start its pending work."""
     for _ in range(5):
         await asyncio.sleep(0)
 
 
 @in_loop
-async def test_a_slow_write_sends_those_of_all_partitions_to_the_thread(
+async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     store = a_store(tmp_path)
@@ -70,7 +70,7 @@ async def test_a_slow_write_sends_those_of_all_partitions_to_the_thread(
 
 
 @in_loop
-async def test_the_loop_goes_on_while_a_write_is_stuck_and_what_follows_keeps_its_order(tmp_path: Path) -> None:
+async def test_a_stuck_write_neither_blocks_the_loop_nor_reorders_later_batches(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -112,7 +112,7 @@ async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Pat
 
 
 @in_loop
-async def test_a_seal_waits_for_the_write_under_way_and_the_rest_goes_to_the_next_segment(tmp_path: Path) -> None:
+async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_segment(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     image = Image()
@@ -137,7 +137,7 @@ async def test_a_seal_waits_for_the_write_under_way_and_the_rest_goes_to_the_nex
 
 
 @in_loop
-async def test_a_batch_written_behind_a_failed_sync_goes_to_the_next_segment(tmp_path: Path) -> None:
+async def test_a_batch_written_after_a_failed_sync_goes_to_the_next_segment(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     image = Image()
@@ -162,7 +162,7 @@ async def test_a_batch_written_behind_a_failed_sync_goes_to_the_next_segment(tmp
 
 
 @in_loop
-async def test_a_topic_can_be_deleted_while_a_write_of_it_is_stuck(tmp_path: Path) -> None:
+async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -178,7 +178,7 @@ async def test_a_topic_can_be_deleted_while_a_write_of_it_is_stuck(tmp_path: Pat
 
 
 @in_loop
-async def test_a_setting_that_changes_while_a_write_is_under_way_is_kept_to(tmp_path: Path) -> None:
+async def test_a_config_change_applies_to_a_write_in_progress(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     image = Image()

@@ -1,4 +1,4 @@
-"""A store of many partitions: starts, stops, restarts, what it costs and what it leaves."""
+"""A store with many partitions: startup, shutdown, restarts, resource use and cleanup."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ NEVER = LogConfig(durability=Durability.NEVER)
 
 
 class QuickFiles(WatchedFiles):
-    """Real files without the waits, so that thousands can be written. Counts reads."""
+    """Real files without syncs, so that thousands can be written. Counts reads."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -59,7 +59,7 @@ class QuickFiles(WatchedFiles):
 
 @pytest.mark.parametrize("ending", ["stop", "kill", "power"])
 @in_loop
-async def test_twenty_starts_on_one_folder_find_the_same_each_time(tmp_path: Path, ending: str) -> None:
+async def test_records_survive_twenty_restarts(tmp_path: Path, ending: str) -> None:
     disk = CrashDisk(tmp_path, seed=3)
     image = Image()
     expected: list[bytes] = []
@@ -164,7 +164,7 @@ async def test_a_hundred_starts_and_stops_leave_nothing_behind(tmp_path: Path) -
 
 
 @in_loop
-async def test_several_stores_live_in_one_process(tmp_path: Path) -> None:
+async def test_several_stores_can_run_in_one_process(tmp_path: Path) -> None:
     stores = []
     for number in range(4):
         folder = tmp_path / str(number)
@@ -180,7 +180,7 @@ async def test_several_stores_live_in_one_process(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_ten_thousand_partitions_live_with_64_handles(tmp_path: Path) -> None:
+async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> None:
     files = QuickFiles()
     store = a_store(tmp_path, files, max_open_files=64)
     partitions = [a_partition(store, index=index) for index in range(10_000)]
@@ -201,19 +201,19 @@ async def test_ten_thousand_partitions_live_with_64_handles(tmp_path: Path) -> N
 
 
 @in_loop
-async def test_empty_partitions_cost_no_file_and_little_time(tmp_path: Path) -> None:
+async def test_empty_partitions_need_no_files_and_little_time(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     started = time.process_time()
     for index in range(1000):
         a_partition(store, index=index)
-    assert time.process_time() - started < 5  # 0.05 s, unless a collection of garbage falls into it
+    assert time.process_time() - started < 5  # 0.05 s, unless a garbage collection interrupts it
     assert len(store) == 1000
     await store.stop()
     assert os.listdir(tmp_path / "topics") == []
 
 
 @in_loop
-async def test_a_removed_topic_takes_its_folder_with_it(tmp_path: Path) -> None:
+async def test_removing_a_partition_deletes_its_folder(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     for index in range(3):
         await append_durably(a_partition(store, index=index), "x")
@@ -225,7 +225,7 @@ async def test_a_removed_topic_takes_its_folder_with_it(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_a_topic_can_be_removed_while_a_sync_of_it_is_under_way(tmp_path: Path) -> None:
+async def test_a_topic_can_be_removed_during_a_sync(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -240,7 +240,7 @@ async def test_a_topic_can_be_removed_while_a_sync_of_it_is_under_way(tmp_path: 
 
 
 @in_loop
-async def test_at_a_start_the_folders_of_deleted_topics_go_and_those_of_unknown_ones_are_set_aside(
+async def test_folders_of_deleted_topics_are_removed_and_unknown_ones_are_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     store = a_store(tmp_path)
@@ -261,7 +261,7 @@ async def test_at_a_start_the_folders_of_deleted_topics_go_and_those_of_unknown_
 
 
 @in_loop
-async def test_a_folder_that_was_set_aside_is_back_once_its_topic_is_known_again(tmp_path: Path) -> None:
+async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_again(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
     await store.stop()
@@ -275,7 +275,7 @@ async def test_a_folder_that_was_set_aside_is_back_once_its_topic_is_known_again
 
 
 @in_loop
-async def test_nothing_is_dropped_of_a_partition_that_was_never_here(
+async def test_dropping_segments_of_an_unknown_partition_does_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     store = a_store(tmp_path)
@@ -285,7 +285,7 @@ async def test_nothing_is_dropped_of_a_partition_that_was_never_here(
 
 
 @in_loop
-async def test_a_segment_that_another_node_holds_by_now_is_set_aside_and_a_dropped_one_is_removed(
+async def test_a_moved_segment_is_set_aside_and_a_dropped_one_is_removed(
     tmp_path: Path,
 ) -> None:
     store, image = a_store(tmp_path), Image()
@@ -304,7 +304,7 @@ async def test_a_segment_that_another_node_holds_by_now_is_set_aside_and_a_dropp
 
 
 @in_loop
-async def test_the_topics_name_stands_in_its_folder(tmp_path: Path) -> None:
+async def test_the_topic_name_is_stored_in_its_folder(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
     await store.stop()
@@ -330,7 +330,7 @@ async def test_a_kill_right_after_a_start_loses_nothing(tmp_path: Path) -> None:
 
 
 @in_loop
-async def test_a_stop_waits_for_syncs_and_answers_everybody(tmp_path: Path) -> None:
+async def test_a_stop_waits_for_syncs_and_acknowledges_pending_appends(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
     answers: list[object] = []
@@ -341,7 +341,7 @@ async def test_a_stop_waits_for_syncs_and_answers_everybody(tmp_path: Path) -> N
 
 
 @in_loop
-async def test_a_marker_that_says_something_else_is_not_believed(tmp_path: Path) -> None:
+async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
     partition = a_partition(store, image)
@@ -358,8 +358,8 @@ async def test_a_marker_that_says_something_else_is_not_believed(tmp_path: Path)
 
 
 @in_loop
-async def test_a_copy_begins_a_new_epoch_whatever_was_copied(tmp_path: Path) -> None:
-    """Clients may have seen more than the copy has, and its offsets are given again."""
+async def test_a_copied_data_folder_requires_a_new_epoch(tmp_path: Path) -> None:
+    """Clients may have seen more than the copy has, and its offsets will be reused."""
     (tmp_path / "data").mkdir()
     store = a_store(tmp_path / "data")
     await append_durably(a_partition(store), "x")
@@ -375,7 +375,7 @@ async def test_a_copy_begins_a_new_epoch_whatever_was_copied(tmp_path: Path) -> 
 
 
 @in_loop
-async def test_when_another_node_leads_on_only_segments_with_records_stay(tmp_path: Path) -> None:
+async def test_releasing_a_partition_keeps_only_segments_with_records(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
     await append_durably(partition, "x")

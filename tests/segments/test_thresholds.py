@@ -1,4 +1,4 @@
-"""When a segment is full, and what happens where nobody seals it."""
+"""When a segment is full, and what happens if nothing seals it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def test_a_segment_stops_by_itself_before_its_index_overflows(
 
 
 @in_loop
-async def test_new_settings_count_for_the_segment_that_is_open(tmp_path: Path) -> None:
+async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=UNLIMITED)
     told = []
@@ -55,9 +55,7 @@ async def test_new_settings_count_for_the_segment_that_is_open(tmp_path: Path) -
 
 
 @in_loop
-async def test_a_checkpoint_is_written_each_time_so_much_was_appended(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_checkpoints_are_written_at_byte_intervals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 3000)
     store = a_store(tmp_path)
     for index, config in enumerate([UNLIMITED, LogConfig(durability=Durability.NEVER)]):

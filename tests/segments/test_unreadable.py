@@ -1,4 +1,4 @@
-"""Batches that no client can read: who finds them, and how reads go on."""
+"""Batches that no client can read: how they are detected and skipped."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ CUT = b"\x7e\0\0\0\0\0\0\0"
 
 
 def append_forged(partition: Partition, records: bytes, count: int, codec: Codec = Codec.NONE) -> None:
-    """Append a batch as a producer packed it, however that was."""
+    """Append a batch of raw records, which may be malformed."""
     header = parse_header(batch("x"))._replace(record_count=count, last_offset_delta=count - 1)
     partition.append(memoryview(pack(header, records, codec)), NOW_MS)
 
 
 def first_offset(partition: Partition, offset: int) -> int:
-    """Where the batches begin that a consumer gets who asks for `offset`."""
+    """The base offset of the first batch that a read at `offset` returns."""
     return parse_header(read_bytes(partition, offset, 1 << 20)).base_offset
 
 
@@ -40,7 +40,7 @@ async def look(partition: Partition, offset: int) -> None:
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])
 @in_loop
-async def test_reads_go_on_behind_records_that_cannot_be_read(tmp_path: Path, codec: Codec) -> None:
+async def test_reads_skip_unreadable_records(tmp_path: Path, codec: Codec) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     append(partition, "a")
@@ -59,7 +59,7 @@ async def test_reads_go_on_behind_records_that_cannot_be_read(tmp_path: Path, co
 
 
 @in_loop
-async def test_many_unreadable_batches_in_a_row_are_found_at_once(tmp_path: Path) -> None:
+async def test_many_unreadable_batches_in_a_row_are_found_in_one_pass(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     for _ in range(100):
@@ -73,7 +73,7 @@ async def test_many_unreadable_batches_in_a_row_are_found_at_once(tmp_path: Path
 
 
 @in_loop
-async def test_what_clients_can_read_stays_whatever_is_odd_about_it(tmp_path: Path) -> None:
+async def test_odd_but_readable_batches_are_not_skipped(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     append(partition, "a")
@@ -85,7 +85,7 @@ async def test_what_clients_can_read_stays_whatever_is_odd_about_it(tmp_path: Pa
 
 
 @in_loop
-async def test_offsets_that_come_again_after_a_failed_sync_are_read(tmp_path: Path) -> None:
+async def test_offsets_reused_after_a_failed_sync_are_no_longer_skipped(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store, image = a_store(tmp_path, disk), Image()
     partition = a_partition(store, image, NEVER)

@@ -1,4 +1,4 @@
-// What the scenarios ask of kafkajs.
+// kafkajs, as the scenarios use it.
 
 import { randomUUID } from 'node:crypto'
 
@@ -10,7 +10,7 @@ import { NotInClient, require } from './outcomes.js'
 const { CompressionCodecs, CompressionTypes, Kafka, logLevel } = kafkajs
 CompressionCodecs[CompressionTypes.Snappy] = snappy
 
-/** Bound on everything that is waited for. */
+/** The timeout for every wait. */
 export const PATIENCE_MS = 30_000
 const LOOK_MS = 5
 const CODECS = { none: CompressionTypes.None, gzip: CompressionTypes.GZIP, snappy: CompressionTypes.Snappy }

@@ -9,9 +9,9 @@ const PHASE_RECORDS = 120
 const GROUP_PARTITIONS = 6
 /** From subscribing to a group's first record. */
 const FIRST_RECORD_MS = 2000
-/** Groups that may be tried for that: what takes long on a machine that is busy with others doesn't three times. */
+/** How many groups may try. A busy machine can slow down one attempt, but rarely all three. */
 const FIRST_RECORD_TRIES = 3
-/** Times that a group of 1, 3 and then 2 members may rebalance; each may bring what wasn't committed again. */
+/** How often a group of 1, 3 and then 2 members may rebalance, and so redeliver uncommitted records. */
 const MAX_REBALANCES = 6
 /** The records with timestamps start an hour ago, well within any limit. */
 const FIRST_TIMESTAMP_MS = Date.now() - 3_600_000
@@ -81,7 +81,7 @@ class Party {
     while (this.members.length > 0) await this.leaves(this.members.at(-1))
   }
 
-  /** Has the group commit in partition 0, and end. */
+  /** Make the group commit in partition 0, then close. */
   async commits(count) {
     await this.joins()
     await this.sends(count)
@@ -214,14 +214,14 @@ const FEATURES = {
   },
 }
 
-/** Read a topic that others have made: partition 0 must hold the numbers from 0 on, each at its own offset. */
+/** Read an existing topic. Partition 0 must hold the numbers from 0 up, each at the offset that equals it. */
 async function readNumbers(client, topic, count) {
   const found = await client.read(topic, 0, count)
   const wrong = found.findIndex((each, number) => each.offset !== number || each.value !== String(number))
   require(wrong === -1, `${found.length} read, first wrong: ${wrong}`)
 }
 
-/** Run the feature, and give the status. */
+/** Run the feature and return the exit status. */
 async function run(bootstrap, feature) {
   const client = new Client(bootstrap)
   try {

@@ -11,12 +11,12 @@ import java.util.Arrays;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /**
- * Runs Kafka's command line tools one after the other in one process: a line of stdin has a class below
- * org.apache.kafka.tools, its arguments, and what it is to read with {@code \n} for a newline, between tabs. The answer is
- * a line with the tool's status, what it wrote, and a line {@code ----}.
+ * Runs Kafka's command line tools one after another in one process. Each line of stdin has tab-separated fields: a
+ * class in org.apache.kafka.tools, its arguments, and its input with {@code \n} for newlines. The response is
+ * a line with the tool's exit status, then its output, then the line {@code ----}.
  */
 public final class Tools {
-    /** Thrown in place of an exit; a tool that catches it isn't heard any more. */
+    /** Thrown instead of exiting. If a tool catches it, its later output is ignored. */
     private static final class Ended extends Error {}
 
     private static ByteArrayOutputStream written;

@@ -1,4 +1,4 @@
-"""Whatever befalls a group, it agrees; and once nothing does any more, it goes on and has all that was committed."""
+"""A group agrees under any faults. When they end, it makes progress again and has every committed command."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ happening = st.one_of(
 
 
 class Schedule:
-    """Has things happen to a group, those that can."""
+    """Applies events to a group, and skips those that aren't possible."""
 
     def __init__(self) -> None:
         self.world = World(list(NODES), [], {})
@@ -84,7 +84,7 @@ class Schedule:
             return
 
     def recover(self) -> None:
-        """Nothing goes wrong any more."""
+        """End all faults and let the group recover."""
         world = self.world
         world.cuts.clear()
         world.to_lose.clear()
@@ -101,7 +101,7 @@ class Schedule:
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(happening, max_size=40))
-def test_a_group_agrees_whatever_befalls_it_and_goes_on_afterwards(happenings: list[tuple[str, int]]) -> None:
+def test_a_group_agrees_under_any_faults_and_recovers_afterwards(happenings: list[tuple[str, int]]) -> None:
     schedule = Schedule()
     for each in happenings:
         schedule.befall(*each)

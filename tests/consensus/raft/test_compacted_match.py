@@ -1,4 +1,4 @@
-"""A follower that is behind what its leader has compacted."""
+"""A follower that lags behind its leader's compaction point."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def leader_with_learner() -> RaftNode:
 
 
 def carry_out(node: RaftNode) -> list[Message]:
-    """Sync whatever the node hands out, until it rests; gives what it sent."""
+    """Persist the node's output until it is idle. Return the messages that it sent."""
     sent: list[Message] = []
     for _ in range(MAX_READIES):
         ready = node.ready(0.0)
@@ -42,7 +42,7 @@ def answer(node: RaftNode, index: int) -> None:
     )  # fmt: skip
 
 
-def test_a_leader_rests_when_a_late_answer_is_about_what_it_has_compacted() -> None:
+def test_a_late_response_about_compacted_entries_does_not_make_the_leader_spin() -> None:
     node = leader_with_learner()
     answer(node, 1)
     carry_out(node)

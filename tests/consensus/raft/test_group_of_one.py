@@ -1,4 +1,4 @@
-"""A group of one that grows and shrinks: which term it goes on in after a crash."""
+"""A group of one that grows and shrinks: which term it uses after a crash."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ ALONE = Configuration((Member(1, "a", 1, is_voter=True),))
 
 
 def node_one(term: int, vote: int, entries: tuple[Entry, ...] = ()) -> RaftNode:
-    """Node 1 as it starts from these, at time 0."""
+    """Node 1, started from this state at time 0."""
     config = RaftConfig(node_id=1, founders=ALONE)
     return RaftNode(config, HardState(term, vote), NO_SNAPSHOT, LogView(0, 0, entries), 0.0, Random(1))
 
 
-def test_a_node_that_was_always_alone_goes_on_in_its_term() -> None:
+def test_a_node_that_was_always_alone_keeps_its_term() -> None:
     node = node_one(1, -1, (Entry(1, 1, b"x"),))
     assert (node.role, node.term, node.commit) == (Role.LEADER, 1, 1)
 
 
-def test_a_node_that_became_alone_begins_a_new_term_for_another_may_have_led_in_this_one() -> None:
+def test_a_node_whose_group_shrank_to_one_starts_a_new_term() -> None:
     two = Configuration((*ALONE.members, Member(2, "b", 2, is_voter=True)))
     entries = (
         Entry(1, 3, encode_configuration(two), KIND_CONFIGURATION),
@@ -36,7 +36,7 @@ def test_a_node_that_became_alone_begins_a_new_term_for_another_may_have_led_in_
         assert (node.role, node.term) == (Role.CANDIDATE, 4)
 
 
-def test_a_learner_gets_nothing_before_its_leader_has_synced_that_it_is_one() -> None:
+def test_a_learner_gets_no_entries_until_the_leader_has_synced_its_addition() -> None:
     node = node_one(1, 1)
     node.change_members(AddLearner(2, "b", 2))
     ready = node.ready(0.0)
@@ -50,7 +50,7 @@ def test_a_learner_gets_nothing_before_its_leader_has_synced_that_it_is_one() ->
 
 
 def says_what_follows(ready: Ready) -> bool:
-    """Whether a message of these is about an entry of the log."""
+    """Whether any of these messages refers to a log entry."""
     return any(
         isinstance(message, AppendRequest) and (message.prev_index or message.entries) for message in ready.messages
     )

@@ -1,4 +1,4 @@
-"""What a follower says of a snapshot that it has just got."""
+"""How a follower acknowledges a snapshot that it has just received."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, SnapshotPiece, SnapshotResponse
 
 
-def test_a_piece_that_comes_twice_is_no_reason_to_promise_what_is_not_synced() -> None:
+def test_a_duplicate_piece_is_not_acknowledged_before_the_sync() -> None:
     config = RaftConfig(node_id=2, founders=Configuration())
     node = RaftNode(config, HardState(1), NO_SNAPSHOT, LogView(0, 0), 0.0, Random(1))
     piece = SnapshotPiece(

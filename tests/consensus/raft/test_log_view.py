@@ -9,11 +9,11 @@ from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.log_view import LogView
 
 steps = st.lists(st.sampled_from((0, 0, 0, 1, 2)), max_size=15)
-"""By how much each entry's term is above the one before."""
+"""How much each entry's term exceeds the previous one."""
 
 
 def log_of(rises: list[int], prev_index: int = 0) -> LogView:
-    """Entries behind ``prev_index``, the terms of which rise so from 1."""
+    """A log after ``prev_index``, whose terms start at 1 and grow by ``rises``."""
     entries, term = [], 1
     for offset, rise in enumerate(rises, 1):
         term += rise
@@ -22,7 +22,7 @@ def log_of(rises: list[int], prev_index: int = 0) -> LogView:
 
 
 @given(steps, steps, steps)
-def test_the_hints_of_two_logs_never_pass_over_what_they_share(
+def test_conflict_hints_never_fall_below_the_common_prefix(
     shared: list[int], mine: list[int], theirs: list[int]
 ) -> None:
     ours, other = log_of(shared + mine), log_of(shared + theirs)
@@ -44,7 +44,7 @@ def test_a_piece_is_bounded_and_never_empty(rises: list[int], max_bytes: int) ->
 
 
 @given(steps.filter(bool), st.data())
-def test_compacting_keeps_what_is_behind(rises: list[int], data: st.DataObject) -> None:
+def test_compacting_keeps_later_entries(rises: list[int], data: st.DataObject) -> None:
     log, before = log_of(rises), log_of(rises)
     index = data.draw(st.integers(0, log.last_index))
     log.compact(index)
@@ -56,7 +56,7 @@ def test_compacting_keeps_what_is_behind(rises: list[int], data: st.DataObject) 
     assert index == 0 or log.term_at(index - 1) is None
 
 
-def test_what_is_cut_is_not_persisted_any_more() -> None:
+def test_truncation_lowers_the_persisted_index() -> None:
     log = log_of([0, 0, 0])
     log.cut_from(2)
     assert (log.last_index, log.persisted_index) == (1, 1)
@@ -64,7 +64,7 @@ def test_what_is_cut_is_not_persisted_any_more() -> None:
     assert (log.last_index, log.last_term, log.persisted_index) == (2, 5, 1)
 
 
-def test_nothing_is_persisted_behind_a_snapshot_that_is_being_installed() -> None:
+def test_nothing_counts_as_persisted_while_a_snapshot_is_being_installed() -> None:
     log = log_of([0, 0, 0])
     log.restart(7, 4)
     assert (log.prev_index, log.prev_term, log.last_index, log.persisted_index) == (7, 4, 7, 0)

@@ -17,7 +17,7 @@ PAIR = Configuration(tuple(Member(node_id, "host", node_id, is_voter=True) for n
 
 
 class Pair:
-    """Two voters, whose disks are at once done and whose messages arrive unless they are ``lost``."""
+    """Two voters, with instant disks, whose messages arrive unless they are ``lost``."""
 
     def __init__(self) -> None:
         founding = (Entry(1, 1, encode_configuration(PAIR), KIND_CONFIGURATION),)
@@ -65,7 +65,7 @@ class Pair:
 
 
 @pytest.mark.parametrize("losses", [1, 3])
-def test_a_command_is_committed_though_the_answer_about_it_is_lost(losses: int) -> None:
+def test_a_command_is_committed_even_if_its_acknowledgement_is_lost(losses: int) -> None:
     pair = Pair()
     pair.pass_time(5)
     leader = next(node for node in pair.nodes.values() if node.role is Role.LEADER)

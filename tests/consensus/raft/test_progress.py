@@ -1,4 +1,4 @@
-"""What a leader knows of a member, whatever answers come."""
+"""The leader's view of a member's progress, under any sequence of responses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ event = st.one_of(
 
 
 @given(st.lists(event, max_size=60))
-def test_what_matches_never_falls_and_is_never_sent_again(events: list[tuple[str, int, int]]) -> None:
+def test_the_match_index_never_decreases_and_stays_below_the_next_index(events: list[tuple[str, int, int]]) -> None:
     progress = Progress(next_index=20, now_s=0.0)
     for what, first, second in events:
         matched = progress.match_index
@@ -64,7 +64,7 @@ def test_a_probe_waits_for_its_answer() -> None:
     assert progress.next_index == 3
 
 
-def test_a_refusal_that_comes_late_changes_nothing() -> None:
+def test_a_late_refusal_changes_nothing() -> None:
     progress = Progress(next_index=5, now_s=0.0)
     progress.matched(4)
     assert not progress.refused(3, 0)

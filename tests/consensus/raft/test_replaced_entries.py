@@ -1,4 +1,4 @@
-"""Two leaders' entries that come to a follower before it is asked what is to be done."""
+"""A follower receives entries from two leaders before its next Ready."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendRequest, AppendResponse, HardState
 
 
-def test_nothing_is_promised_to_a_leader_whose_entries_another_has_replaced() -> None:
+def test_entries_replaced_by_a_newer_leader_are_not_acknowledged() -> None:
     members = Configuration(tuple(Member(number, "host", number, is_voter=True) for number in (1, 2, 3)))
     config = RaftConfig(node_id=2, founders=members)
     node = RaftNode(config, HardState(1), NO_SNAPSHOT, LogView(0, 0), 0.0, Random(1))

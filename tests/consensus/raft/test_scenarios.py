@@ -1,14 +1,14 @@
-"""Stories about a group of Raft cores, told in scenarios/*.txt.
+"""Runs the scenarios in scenarios/*.txt on a group of Raft cores.
 
-A story begins with `#` lines that say what it is about. Then come commands, a line of four dashes, and what happened:
+A scenario begins with a description in `#` lines. Each block then has commands, four dashes, and the expected output:
 
     propose 1 x
     ----
     1 takes 3.1:x
     1 applies 3.1:x
 
-An entry is written index.term:content. `RAFT_STORIES=rewrite` has the outcomes written anew, to be read before they are
-kept. What a command does stands in its docstring below; the clockwork is tests/support/raft_world.py.
+An entry is written index.term:content. `RAFT_STORIES=rewrite` regenerates the expected output. Review it before you
+commit. The methods of `Story` document the commands, and the engine is tests/support/raft_world.py.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ REFUSALS = (ChangeRefused, NotLeader, RaftViolation, TooMuchUncommitted)
 
 
 class Story:
-    """Its commands are the methods that are named after them."""
+    """Runs a scenario. Each command is the method of the same name."""
 
     def __init__(self) -> None:
         self._world: World | None = None
@@ -57,7 +57,7 @@ class Story:
         self.world.settle()
 
     def group(self, *words: str) -> None:
-        """`group 1 2 3 learner=4 led-by=1 uncommitted_bytes=20`: the led group is past its leader's no-op."""
+        """`group 1 2 3 learner=4 led-by=1 uncommitted_bytes=20`: with `led-by`, it starts after the leader's no-op."""
         voters = [int(word) for word in words if "=" not in word]
         options = dict(word.split("=") for word in words if "=" in word)
         learners = [int(each) for each in options.pop("learner", "").split(",") if each]
@@ -69,7 +69,7 @@ class Story:
             self.world.events.clear()
 
     def alone(self, entries: str, *options: str) -> None:
-        """`alone 3`: node 1 with a log of three commands of term 1 and no word of any members."""
+        """`alone 3`: node 1 with a log of three commands of term 1 and no configuration."""
         limits = {name: int(value) for name, value in (word.split("=") for word in options)}
         self._world = World.alone(limits, int(entries))
 
@@ -90,11 +90,11 @@ class Story:
         self.world.wait(int(milliseconds.removesuffix("ms")))
 
     def patience(self, node: str, milliseconds: str) -> None:
-        """How long a node waits from now on: from the 600 to the 1,200 ms of the defaults."""
+        """Set a node's election timeout, within the default range of 600 to 1,200 ms."""
         self.world.set_patience(int(node), (int(milliseconds.removesuffix("ms")) - 600) / 600)
 
     def lose_patience(self, *nodes: str) -> None:
-        """The nodes' elections come, one right after the other."""
+        """Fire the nodes' election timeouts, one right after the other."""
         for node in nodes:
             self.world.lose_patience(int(node))
 
@@ -130,7 +130,7 @@ class Story:
         self.world.events.append(f"{node} takes {index}.{term}:members")
 
     def compact(self, node: str, _keeping: str, entries: str) -> None:
-        """`compact 1 keeping 2`: a snapshot of all that is committed, and its last entries besides."""
+        """`compact 1 keeping 2`: snapshot everything that is committed, and keep the last two entries."""
         self.world.compact(int(node), int(entries))
 
     def cut(self, sender: str, direction: str, *receivers: str) -> None:
@@ -141,34 +141,34 @@ class Story:
                 self.world.cuts.add((int(receiver), int(sender)))
 
     def heal(self) -> None:
-        """No cuts, no losses, nothing doubled."""
+        """End all cuts, losses and duplication."""
         self.world.cuts.clear()
         self.world.to_lose.clear()
         self.world.to_spare.clear()
         self.world.is_doubling = False
 
     def lose(self, count: str, kind: str, _after: str = "after", spared: str = "0") -> None:
-        """`lose 2 vote after 1`: of the next messages of that kind one arrives, then two don't."""
+        """`lose 2 vote after 1`: deliver the next message of that kind, then drop two."""
         self.world.to_lose[kind], self.world.to_spare[kind] = int(count), int(spared)
 
     def double(self) -> None:
-        """Each message comes twice."""
+        """Deliver every message twice."""
         self.world.is_doubling = True
 
     def hold(self) -> None:
-        """The network holds what is sent."""
+        """Hold back all messages."""
         self.world.is_held = True
 
     def release(self, order: str = "forwards") -> None:
         self.world.release(is_backwards=order == "backwards")
 
     def drop(self) -> None:
-        """What the network holds is lost."""
+        """Drop the held messages."""
         self.world.network.clear()
         self.world.is_held = False
 
     def hold_disk(self, node: str) -> None:
-        """The node's syncs don't end."""
+        """Stall the node's syncs."""
         self.world.machines[int(node)].is_disk_held = True
 
     def sync_disk(self, node: str) -> None:
@@ -203,25 +203,25 @@ class Story:
             self.world.events.append(f"{node} knows voters {voters}, learners {learners}")
 
     def stage(self, leader: str, member: str) -> None:
-        """How the leader sends to a member."""
+        """Show the leader's replication state for a member."""
         leadership = self.world.core(int(leader)).leadership
         assert leadership is not None, f"node {leader} doesn't lead"
         progress = leadership._progress[int(member)]
         self.world.events.append(f"{member}: {progress.stage.value}, matches up to {progress.match_index}")
 
     def confirmed(self, node: str) -> None:
-        """How long ago the last round began that a majority has answered."""
+        """Show the age of the last round that a majority answered."""
         age_s = self.world.now_s - self.world.core(int(node)).quorum_confirmed_s
         told_age = "never" if age_s == float("inf") else f"{age_s * 1000:.0f} ms ago"
         self.world.events.append(f"{node} was confirmed {told_age}")
 
     def serves(self, node: str) -> None:
-        """Whether its state is the group's."""
+        """Show whether the node's state is current enough to serve."""
         self.world.events.append(f"{node} {'may serve' if self.world.core(int(node)).may_serve else 'may not serve'}")
 
 
 def blocks(text: str) -> Iterator[tuple[list[str], list[str]]]:
-    """The story's commands with what it says of their outcome."""
+    """Each block's commands and expected output."""
     for block in text.strip().split("\n\n"):
         lines = [line for line in block.splitlines() if not line.startswith("#")]
         if lines:
@@ -230,7 +230,7 @@ def blocks(text: str) -> Iterator[tuple[list[str], list[str]]]:
 
 
 def outcomes(text: str) -> Iterator[tuple[list[str], list[str], list[str]]]:
-    """Each block's commands, what should come of them, and what does."""
+    """Each block's commands, expected output and actual output."""
     story = Story()
     for commands, expected in blocks(text):
         for command in commands:
@@ -240,7 +240,7 @@ def outcomes(text: str) -> Iterator[tuple[list[str], list[str], list[str]]]:
 
 
 def rewritten(text: str) -> str:
-    """The story with what does happen."""
+    """The scenario with its expected output replaced by the actual output."""
     comments = [line for line in text.splitlines() if line.startswith("#")]
     parts = ["\n".join(comments)]
     parts += ["\n".join([*commands, DASHES, *happened]) for commands, _, happened in outcomes(text)]
@@ -248,7 +248,7 @@ def rewritten(text: str) -> str:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_the_story_goes_as_it_is_told(path: Path) -> None:
+def test_a_scenario_produces_its_expected_output(path: Path) -> None:
     text = path.read_text()
     if os.environ.get("RAFT_STORIES") == "rewrite":
         path.write_text(rewritten(text))
@@ -257,9 +257,9 @@ def test_the_story_goes_as_it_is_told(path: Path) -> None:
         assert happened == expected, f"{path.name}, after {'; '.join(commands)}"
 
 
-def test_there_are_as_many_stories_as_were_promised() -> None:
+def test_the_scenario_files_are_found() -> None:
     assert len(SCENARIOS) >= FEWEST_SCENARIOS
 
 
-def test_each_story_says_what_it_is_about() -> None:
+def test_every_scenario_begins_with_a_description() -> None:
     assert [path.name for path in SCENARIOS if not path.read_text().startswith("# ")] == []

@@ -1,4 +1,4 @@
-"""What strangers, strays and floods get on ``internal.listen``: little, and one line."""
+"""Unknown peers, stray traffic and floods on ``internal.listen`` use few resources and few log lines."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def run(story: Coroutine[Any, Any, None]) -> None:
 
 @contextlib.asynccontextmanager
 async def node(**options: Any) -> AsyncIterator[Node]:
-    """Node 2, which must still do its work in the end."""
+    """Run node 2, and check on exit that it still serves requests."""
     living = await Node(2, **options).start()
     try:
         yield living
@@ -89,7 +89,9 @@ STRAYS = {
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 @pytest.mark.parametrize("who", STRAYS)
-def test_strays_are_closed_with_one_line_and_no_answer(who: str, secret: str | None, caplog: Any) -> None:
+def test_stray_connections_are_closed_with_one_log_line_and_no_response(
+    who: str, secret: str | None, caplog: Any
+) -> None:
     data, words = STRAYS[who]
 
     async def story() -> None:
@@ -104,7 +106,7 @@ def test_strays_are_closed_with_one_line_and_no_answer(who: str, secret: str | N
     assert [words in line for line in lines(caplog)] == [True]
 
 
-def test_a_flood_of_strays_is_not_a_flood_of_lines(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_flood_of_stray_connections_does_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         async with node() as living:
             for _ in range(100):
@@ -117,7 +119,7 @@ def test_a_flood_of_strays_is_not_a_flood_of_lines(caplog: pytest.LogCaptureFixt
     assert len(lines(caplog)) < 10
 
 
-def test_a_recorded_hello_opens_nothing() -> None:
+def test_a_replayed_hello_is_refused() -> None:
     async def story() -> None:
         async with node(secret=SECRET) as living:
             async with RawDialer.to(living.address) as raw:
@@ -138,7 +140,7 @@ def test_a_recorded_hello_opens_nothing() -> None:
 
 
 @pytest.mark.parametrize("start", [b"", b"\0\0", b"\0\0\0\x40\x27\x10"])
-def test_whoever_does_not_finish_his_hello_is_closed(start: bytes) -> None:
+def test_an_unfinished_hello_times_out(start: bytes) -> None:
     async def story() -> None:
         async with node() as living, RawDialer.to(living.address) as slow:
             slow.send(start)
@@ -148,7 +150,7 @@ def test_whoever_does_not_finish_his_hello_is_closed(start: bytes) -> None:
     run(story())
 
 
-def test_a_hello_that_drips_in_is_closed_all_the_same_and_costs_no_memory() -> None:
+def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
     async def story() -> None:
         async with node() as living, RawDialer.to(living.address) as slow:
             slow.send(struct.pack(">i", 4000))
@@ -164,7 +166,7 @@ def test_a_hello_that_drips_in_is_closed_all_the_same_and_costs_no_memory() -> N
     run(story())
 
 
-def test_strangers_who_only_connect_do_not_keep_nodes_out() -> None:
+def test_idle_unauthenticated_connections_do_not_lock_nodes_out() -> None:
     limits = TransportLimits(unproven_connections=10)
 
     async def story() -> None:
@@ -181,13 +183,13 @@ def test_strangers_who_only_connect_do_not_keep_nodes_out() -> None:
     run(story())
 
 
-def test_strangers_who_come_all_at_once_do_not_keep_nodes_out_either() -> None:
+def test_a_burst_of_unauthenticated_connections_does_not_lock_nodes_out() -> None:
     limits = TransportLimits(connections=20, unproven_connections=10)
 
     async def story() -> None:
         patient = TransportTimes(handshake_ms=60_000)
         async with node(limits=limits, times=patient) as living:
-            # without a turn of the loop between them: all are accepted in one
+            # the loop doesn't run in between, so it accepts them all in one turn
             crowd = [socket.create_connection(living.address) for _ in range(50)]
             refused = living.transport.counters.connections_refused
             await until(lambda: refused.total() == 40)
@@ -203,7 +205,7 @@ def test_strangers_who_come_all_at_once_do_not_keep_nodes_out_either() -> None:
     run(story())
 
 
-def test_no_more_connections_are_taken_than_allowed() -> None:
+def test_the_connection_limit_is_enforced() -> None:
     limits = TransportLimits(connections=5)
 
     async def story() -> None:
@@ -237,7 +239,7 @@ def test_a_node_has_one_connection_for_each_purpose() -> None:
     run(story())
 
 
-def test_all_connections_of_a_nodes_earlier_life_give_way_at_once() -> None:
+def test_a_new_incarnation_closes_all_connections_of_the_old_one() -> None:
     later = identity(1, incarnation=8, start_id=b"its later start.")
 
     async def story() -> None:
@@ -271,7 +273,7 @@ def test_a_stop_at_any_moment_of_an_accept_leaves_nothing_behind(turns: int) -> 
     run(story())
 
 
-def test_few_nodes_may_ask_to_join_at_once() -> None:
+def test_concurrent_joins_are_limited() -> None:
     async def story() -> None:
         async with node(limits=TransportLimits(join_connections=2)) as living, contextlib.AsyncExitStack() as stack:
             raws = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
@@ -297,7 +299,7 @@ SERVED: dict[Purpose, list[Any]] = {
 
 
 @pytest.mark.parametrize("purpose", list(Purpose))
-def test_a_connection_serves_what_it_is_for_and_nothing_else(purpose: Purpose) -> None:
+def test_a_connection_only_serves_requests_for_its_purpose(purpose: Purpose) -> None:
     served = {type(request) for request in SERVED[purpose]}
 
     async def story() -> None:
@@ -325,7 +327,7 @@ AFTER_HELLO = {
 
 
 @pytest.mark.parametrize("what", AFTER_HELLO)
-def test_what_does_not_belong_behind_a_hello_closes_the_connection(what: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_invalid_frame_after_the_hello_closes_the_connection(what: str, caplog: pytest.LogCaptureFixture) -> None:
     data, words = AFTER_HELLO[what]
 
     async def story() -> None:
@@ -340,7 +342,7 @@ def test_what_does_not_belong_behind_a_hello_closes_the_connection(what: str, ca
     assert [words in line for line in lines(caplog)] == [True]
 
 
-def test_a_flood_of_requests_keeps_no_message_of_rafts_waiting() -> None:
+def test_a_flood_of_requests_does_not_delay_raft_messages() -> None:
     requests = 500
 
     async def story() -> None:
@@ -373,7 +375,7 @@ def test_a_flood_of_requests_keeps_no_message_of_rafts_waiting() -> None:
     run(story())
 
 
-def test_a_bulk_connection_that_floods_is_held_back_and_served_when_there_is_room(
+def test_a_flooding_bulk_connection_gets_backpressure_and_is_served_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(INTERNAL_API_BY_KEY[FORWARD_PROPOSE_KEY], "purposes", frozenset({Purpose.BULK}))
@@ -403,7 +405,7 @@ def test_a_bulk_connection_that_floods_is_held_back_and_served_when_there_is_roo
     run(story())
 
 
-def test_a_node_that_does_not_read_its_answers_is_held_back() -> None:
+def test_a_node_that_does_not_read_its_responses_gets_backpressure() -> None:
     async def story() -> None:
         async with node() as living:
             living.answer = lambda request, peer: ReadSegmentResponse(records=bytes(30_000))
@@ -421,7 +423,7 @@ def test_a_node_that_does_not_read_its_answers_is_held_back() -> None:
     run(story())
 
 
-def test_a_node_that_is_gone_without_a_word_gives_its_place_free() -> None:
+def test_a_silent_peer_is_disconnected() -> None:
     async def story() -> None:
         times = TransportTimes(**(QUICK_VALUES | {"accepted_idle_ms": 150}))
         async with node(times=times) as living, RawDialer.to(living.address) as raw:
@@ -433,11 +435,11 @@ def test_a_node_that_is_gone_without_a_word_gives_its_place_free() -> None:
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-def test_no_damage_to_what_is_sent_takes_a_node_down(secret: str | None) -> None:
+def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> None:
     random = Random(20)
 
     async def session(raw: RawDialer) -> None:
-        """What a node sends; each piece may be damaged on its way."""
+        """Send what a real node would. Any frame may be corrupted in transit."""
         await raw.greet(identity(random.randrange(10, 90)), secret=secret)
         for number, request in enumerate([*EVERY_REQUEST, to_wire([answer(1, 2, 0)]), PingRequest()]):
             raw.request(number, request)
@@ -465,7 +467,7 @@ def test_no_damage_to_what_is_sent_takes_a_node_down(secret: str | None) -> None
 
 
 def damaged(random: Random, data: bytes) -> bytes:
-    """The same bytes, or some of them, or others."""
+    """The bytes, randomly left intact, truncated or corrupted."""
     changed = bytearray(data)
     match random.randrange(8):
         case 0:

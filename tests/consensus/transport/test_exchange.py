@@ -1,4 +1,4 @@
-"""Answers find those who wait for them."""
+"""Matching responses to their requests."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from walrusmq.consensus.transport.framing import MAX_CORRELATION_ID
 from walrusmq.protocol.errors import MalformedMessage
 
 
-def test_answers_come_in_any_order() -> None:
+def test_responses_may_arrive_in_any_order() -> None:
     exchange: Exchange[str] = Exchange(10)
     ids = {waiter: exchange.begin(waiter) for waiter in "abc"}
     assert [exchange.answered(ids[waiter]) for waiter in "bca"] == ["b", "c", "a"]
     assert len(exchange) == 0
 
 
-def test_an_answer_that_nobody_asked_for_is_malformed() -> None:
+def test_an_unsolicited_response_is_malformed() -> None:
     exchange: Exchange[str] = Exchange(10)
     correlation_id = exchange.begin("a")
     exchange.answered(correlation_id)
@@ -26,7 +26,7 @@ def test_an_answer_that_nobody_asked_for_is_malformed() -> None:
             exchange.answered(unknown)
 
 
-def test_no_more_are_outstanding_than_allowed() -> None:
+def test_outstanding_requests_are_limited() -> None:
     exchange: Exchange[int] = Exchange(2)
     first = exchange.begin(1)
     exchange.begin(2)
@@ -36,7 +36,7 @@ def test_no_more_are_outstanding_than_allowed() -> None:
     exchange.begin(3)
 
 
-def test_ids_wrap_round_and_pass_over_those_in_use() -> None:
+def test_ids_wrap_around_and_skip_those_in_use() -> None:
     exchange: Exchange[int] = Exchange(10, MAX_CORRELATION_ID - 1)
     assert [exchange.begin(number) for number in range(3)] == [MAX_CORRELATION_ID, 1, 2]
     exchange = Exchange(10)
@@ -45,7 +45,7 @@ def test_ids_wrap_round_and_pass_over_those_in_use() -> None:
     assert exchange.begin(1) == 2
 
 
-def test_at_the_end_all_who_wait_are_told() -> None:
+def test_ending_returns_every_waiter_once() -> None:
     exchange: Exchange[str] = Exchange(10)
     for waiter in "ab":
         exchange.begin(waiter)

@@ -1,4 +1,4 @@
-"""What a connection between nodes does at its end, whoever ends it."""
+"""How a connection between nodes behaves when it is closed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PATIENCE_S = 10
 
 
 class Plain(FramedConnection):
-    """Takes no frames, and says when it has ended."""
+    """Handles no frames, and signals when it is closed."""
 
     def __init__(self) -> None:
         super().__init__(1 << 20, TransportCounters())
@@ -25,14 +25,14 @@ class Plain(FramedConnection):
         self.has_ended.set()
 
 
-def test_frames_for_a_peer_that_has_reset_its_connection_are_forgotten(caplog: pytest.LogCaptureFixture) -> None:
+def test_frames_for_a_peer_that_has_reset_its_connection_are_dropped(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         with socket.create_server(("127.0.0.1", 0)) as server:
             _, connection = await asyncio.get_running_loop().create_connection(Plain, *server.getsockname())
             peer, _ = server.accept()
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         peer.close()
-        for _ in range(20):  # in one turn of the loop, which hasn't heard of the reset yet
+        for _ in range(20):  # all in one turn, before the loop sees the reset
             connection.write(b"\0" * 100)
         await asyncio.wait_for(connection.has_ended.wait(), PATIENCE_S)
 

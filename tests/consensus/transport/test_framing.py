@@ -1,4 +1,4 @@
-"""Frames from bytes that come in any pieces, whoever sends them."""
+"""Reassembling frames from untrusted bytes that arrive in arbitrary chunks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ bodies = st.binary(min_size=LEAST_FRAME_BYTES, max_size=200) | st.integers(1, 4)
 
 
 def feed(reader: FrameReader, data: bytes, most: int = 1 << 30) -> list[bytes]:
-    """Give ``data`` to the reader, as much at a time as it has room for, ``most`` at the most."""
+    """Feed ``data`` to the reader in chunks that fit its buffer, up to ``most`` bytes each."""
     frames = []
     while data:
         with reader.space() as space:
@@ -43,14 +43,14 @@ def framed(body: bytes) -> bytes:
 
 @settings(deadline=None)
 @given(st.lists(bodies, max_size=8), st.integers(1, 20_000))
-def test_frames_come_out_as_they_went_in_whatever_the_pieces(sent: list[bytes], most: int) -> None:
+def test_frames_are_reassembled_from_chunks_of_any_size(sent: list[bytes], most: int) -> None:
     reader = FrameReader(MAX_FRAME_BYTES)
     assert feed(reader, b"".join(map(framed, sent)), most) == sent
     assert not reader.is_mid_frame
 
 
 @given(st.binary(max_size=300), st.integers(1, 40))
-def test_any_bytes_are_frames_within_the_limit_or_a_named_error(data: bytes, most: int) -> None:
+def test_any_bytes_give_frames_within_the_limit_or_a_clear_error(data: bytes, most: int) -> None:
     reader = FrameReader(100)
     try:
         frames = feed(reader, data, most)
@@ -60,19 +60,19 @@ def test_any_bytes_are_frames_within_the_limit_or_a_named_error(data: bytes, mos
 
 
 @pytest.mark.parametrize("size", [-1, 0, LEAST_FRAME_BYTES - 1, MAX_FRAME_BYTES + 1, 0x7FFFFFFF, -0x80000000])
-def test_a_size_that_no_frame_has_is_refused(size: int) -> None:
+def test_an_invalid_frame_size_is_refused(size: int) -> None:
     with pytest.raises(MalformedMessage, match=f"a frame of {size} bytes"):
         feed(FrameReader(MAX_FRAME_BYTES), struct.pack(">i", size))
 
 
-def test_http_and_tls_are_called_by_their_names() -> None:
+def test_http_and_tls_are_identified_in_the_error() -> None:
     with pytest.raises(MalformedMessage, match="an HTTP request"):
         feed(FrameReader(MAX_FRAME_BYTES), b"GET / HTTP/1.1\r\n\r\n")
     with pytest.raises(MalformedMessage, match="a TLS handshake"):
         feed(FrameReader(MAX_FRAME_BYTES), b"\x16\x03\x01\x02\x00\x01")
 
 
-def test_an_announced_size_costs_no_memory_before_its_bytes_come() -> None:
+def test_no_memory_is_allocated_for_a_frame_before_its_bytes_arrive() -> None:
     reader = FrameReader(100 << 20)
     feed(reader, struct.pack(">i", 100 << 20) + bytes(1000))
     assert reader.buffer_bytes == FIRST_BUFFER_BYTES
@@ -98,7 +98,7 @@ def test_a_frame_may_raise_the_limit_for_the_next() -> None:
     assert sizes == [16, 600]
 
 
-def test_requests_and_answers_are_read_as_they_were_written() -> None:
+def test_requests_and_responses_round_trip() -> None:
     request = request_frame(10_002, 3, 7, b"body")
     assert struct.unpack_from(">i", request)[0] == len(request) - 4
     start = read_request(request[4:])
@@ -110,7 +110,7 @@ def test_requests_and_answers_are_read_as_they_were_written() -> None:
 
 
 @given(st.binary(min_size=LEAST_FRAME_BYTES, max_size=40))
-def test_headers_of_any_bytes_are_read_or_refused(data: bytes) -> None:
+def test_arbitrary_header_bytes_are_parsed_or_refused(data: bytes) -> None:
     for read in (read_request, read_answer):
         try:
             read(data)

@@ -1,4 +1,4 @@
-"""Who gets together with whom, and what the others are told."""
+"""The hello handshake: which peers are accepted, and which errors the others get."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ from walrusmq.protocol.messages.internal.hello_proof import HelloProofResponse
 
 
 def refused(asks: object, answers: AcceptorHello) -> HelloRefused:
-    """The error that the dialer gets; the acceptor must have seen the same where it was him who refused."""
+    """The dialer's error. If it was the acceptor that refused, it must have recorded the same error."""
     with pytest.raises(HelloRefused) as caught:
         meet(asks, answers)  # type: ignore[arg-type]
     if answers.refusal is not None:
@@ -64,7 +64,7 @@ def test_two_nodes_of_a_cluster_learn_who_the_other_is(secret: str | None, purpo
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-def test_a_dialer_says_where_it_is_reached_if_it_knows(secret: str | None) -> None:
+def test_a_dialer_announces_its_address_if_it_knows_it(secret: str | None) -> None:
     asks = dialer(identity(1, reached_at=Address("fe80::1", 9091)), secret=secret)
     _, seen = meet(asks, Acceptor(secret=secret))
     assert seen.says_reached_at == Address("fe80::1", 9091)
@@ -72,18 +72,18 @@ def test_a_dialer_says_where_it_is_reached_if_it_knows(secret: str | None) -> No
     assert seen.says_reached_at is None
 
 
-def test_no_host_has_so_long_a_name() -> None:
+def test_an_overlong_host_name_is_refused() -> None:
     asks = dialer(identity(1, reached_at=Address("h" * 256, 9091)))
     assert isinstance(refused(asks, Acceptor()), InvalidHello)
 
 
-def test_the_highest_version_that_both_speak_is_taken() -> None:
+def test_the_highest_common_version_is_chosen() -> None:
     asks = dialer(identity(1, min_version=1, max_version=7))
     assert [peer.version for peer in meet(asks, Acceptor(identity(2, min_version=3, max_version=5)))] == [5, 5]
 
 
 @pytest.mark.parametrize(("mine", "theirs"), [((1, 2), (3, 4)), ((3, 4), (1, 2))])
-def test_version_ranges_that_do_not_meet_are_named(mine: tuple[int, int], theirs: tuple[int, int]) -> None:
+def test_disjoint_version_ranges_are_reported(mine: tuple[int, int], theirs: tuple[int, int]) -> None:
     asks = dialer(identity(1, min_version=mine[0], max_version=mine[1]))
     error = refused(asks, Acceptor(identity(2, min_version=theirs[0], max_version=theirs[1])))
     assert isinstance(error, NoCommonVersion)
@@ -91,14 +91,14 @@ def test_version_ranges_that_do_not_meet_are_named(mine: tuple[int, int], theirs
     assert f"node 1 {mine[0]} to {mine[1]}" in str(error)
 
 
-def test_another_clusters_node_is_told_both_clusters() -> None:
+def test_a_cluster_mismatch_names_both_clusters() -> None:
     error = refused(dialer(identity(1, cluster_id=OTHER_CLUSTER)), Acceptor())
     assert isinstance(error, OtherCluster)
     assert OTHER_CLUSTER in str(error)
     assert CLUSTER in str(error)
 
 
-def test_an_acceptor_that_lets_any_cluster_in_is_left_by_the_dialer() -> None:
+def test_the_dialer_rejects_an_acceptor_from_another_cluster() -> None:
     assert isinstance(_answered(cluster_id=OTHER_CLUSTER, node_id=2, nonce=nonce(2)), OtherCluster)
 
 
@@ -121,7 +121,7 @@ def test_a_node_that_returns_to_join_with_another_clusters_folder_is_refused() -
     assert isinstance(refused(dialer(returned, purpose=Purpose.JOIN, expected=-1), Acceptor()), OtherCluster)
 
 
-def test_another_node_at_the_address_is_noticed_by_both() -> None:
+def test_both_sides_detect_the_wrong_node_at_an_address() -> None:
     error = refused(dialer(expected=3), Acceptor())
     assert isinstance(error, OtherNode)
     assert "node 2 listens here, not node 3" in str(error)
@@ -135,7 +135,7 @@ def test_a_second_node_with_the_acceptors_id_is_refused() -> None:
 
 
 @pytest.mark.parametrize("error", [IdTaken("node 1 lives"), StaleIncarnation("node 1 has started anew")])
-def test_what_the_transport_does_not_admit_is_told(error: HelloRefused) -> None:
+def test_a_refusal_by_the_transport_reaches_the_dialer(error: HelloRefused) -> None:
     def admit(peer: Peer) -> None:
         raise error
 
@@ -146,14 +146,14 @@ def test_what_the_transport_does_not_admit_is_told(error: HelloRefused) -> None:
 
 
 @pytest.mark.parametrize(("mine", "theirs"), [(SECRET, None), (None, SECRET)])
-def test_a_secret_on_one_side_only_is_named(mine: str | None, theirs: str | None) -> None:
+def test_a_secret_on_one_side_only_is_reported(mine: str | None, theirs: str | None) -> None:
     error = refused(dialer(secret=mine), Acceptor(secret=theirs))
     assert isinstance(error, SecretNeeded)
     one, other = ("node 1", "node 2") if mine else ("node 2", "node 1")
     assert f"{one} has a cluster.secret and {other} has none" in str(error)
 
 
-def test_another_secret_is_refused_before_anybody_is_admitted() -> None:
+def test_a_wrong_secret_is_refused_before_admission() -> None:
     answers = Acceptor(secret=SECRET)
     error = refused(dialer(secret=SECRET + "!"), answers)
     assert isinstance(error, WrongSecret)
@@ -161,7 +161,7 @@ def test_another_secret_is_refused_before_anybody_is_admitted() -> None:
     assert SECRET not in str(error)
 
 
-def test_an_acceptor_that_does_not_know_the_secret_is_left() -> None:
+def test_the_dialer_rejects_an_acceptor_that_does_not_know_the_secret() -> None:
     asks = dialer(secret=SECRET)
     answers = Acceptor(secret=SECRET)
     proof_frame = asks.received(answers.received(asks.start()[PREFIX_BYTES:])[PREFIX_BYTES:])
@@ -172,7 +172,7 @@ def test_an_acceptor_that_does_not_know_the_secret_is_left() -> None:
     assert asks.peer is None
 
 
-def test_the_dialers_own_proof_sent_back_proves_nothing() -> None:
+def test_a_reflected_proof_is_rejected() -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET)
     proof_frame = asks.received(answers.received(asks.start()[PREFIX_BYTES:])[PREFIX_BYTES:])
     assert proof_frame is not None
@@ -181,17 +181,17 @@ def test_the_dialers_own_proof_sent_back_proves_nothing() -> None:
         asks.received(answer_frame(2, reflected)[PREFIX_BYTES:])
 
 
-def test_an_acceptor_that_wants_no_proof_is_left_by_whoever_has_a_secret() -> None:
+def test_a_dialer_with_a_secret_rejects_an_acceptor_that_asks_for_no_proof() -> None:
     answered = _answered(secret=SECRET, cluster_id=CLUSTER, node_id=2, nonce=nonce(2))
     assert isinstance(answered, SecretNeeded)
     assert "this node has a cluster.secret and node 2 has none" in str(answered)
 
 
-def test_an_acceptor_that_sends_the_dialers_nonce_back_is_left() -> None:
+def test_a_reflected_nonce_is_rejected() -> None:
     assert isinstance(_answered(cluster_id=CLUSTER, node_id=2, nonce=nonce(1)), InvalidHello)
 
 
-def test_a_recorded_hello_with_its_proof_does_not_fit_another_connection() -> None:
+def test_a_hello_and_proof_cannot_be_replayed_on_another_connection() -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET, number=2)
     hello = asks.start()
     proof = asks.received(answers.received(hello[PREFIX_BYTES:])[PREFIX_BYTES:])
@@ -214,7 +214,7 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("what", CHANGES)
-def test_whoever_changes_a_hello_on_its_way_breaks_the_proof(what: str) -> None:
+def test_tampering_with_the_hello_breaks_the_proof(what: str) -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET)
     hello, _ = codec(HelloRequest, 0).decode(asks.start()[PREFIX_BYTES + 11 :])
     for name, value in CHANGES[what].items():
@@ -226,7 +226,7 @@ def test_whoever_changes_a_hello_on_its_way_breaks_the_proof(what: str) -> None:
     assert isinstance(answers.refusal, WrongSecret)
 
 
-def test_whoever_changes_the_answer_on_its_way_breaks_the_proof() -> None:
+def test_tampering_with_the_response_breaks_the_proof() -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET)
     answer_bytes = answers.received(asks.start()[PREFIX_BYTES:])
     _, body = read_answer(answer_bytes[PREFIX_BYTES:])
@@ -250,7 +250,7 @@ def test_whoever_changes_the_answer_on_its_way_breaks_the_proof() -> None:
         {"incarnation": -1},
     ],
 )
-def test_fields_that_no_node_sends_are_refused(changes: dict[str, object]) -> None:
+def test_invalid_field_values_are_refused(changes: dict[str, object]) -> None:
     values = {"cluster_id": CLUSTER, "node_id": 1, "nonce": nonce(1)}
     hello = HelloRequest(**(values | changes))  # type: ignore[arg-type]
     answers = Acceptor()
@@ -259,13 +259,13 @@ def test_fields_that_no_node_sends_are_refused(changes: dict[str, object]) -> No
 
 
 @pytest.mark.parametrize("key", [HELLO_PROOF_KEY, 10_002, 20_000, -1])
-def test_whatever_comes_before_a_hello_gets_no_answer(key: int) -> None:
+def test_any_request_before_the_hello_is_malformed(key: int) -> None:
     with pytest.raises(MalformedMessage, match=f"API {key} where a hello was expected"):
         Acceptor().received(request_frame(key, 0, 1, b"")[PREFIX_BYTES:])
 
 
 @pytest.mark.parametrize("key", [0, 18, 9_999])
-def test_a_client_is_told_of_his_mistake_in_the_log(key: int) -> None:
+def test_a_client_request_is_identified_in_the_error(key: int) -> None:
     with pytest.raises(MalformedMessage, match=f"API {key} is for clients"):
         Acceptor().received(request_frame(key, 0, 1, b"")[PREFIX_BYTES:])
 
@@ -280,7 +280,7 @@ def test_nothing_is_served_between_hello_and_proof() -> None:
     assert answers.peer is None
 
 
-def test_an_error_of_a_later_version_is_a_refusal_still() -> None:
+def test_an_unknown_error_code_is_still_a_refusal() -> None:
     answer = HelloResponse(error_code=99, error_message="the moon is full")
     asks = dialer()
     asks.start()
@@ -289,18 +289,18 @@ def test_an_error_of_a_later_version_is_a_refusal_still() -> None:
     assert HelloError(99) is HelloError.UNKNOWN
 
 
-def test_what_a_stranger_writes_is_one_short_line() -> None:
+def test_text_from_a_peer_is_sanitised_and_truncated_in_errors() -> None:
     error = refused(dialer(identity(1, cluster_id="x\ny\x1b[2J" + "z" * 2000)), Acceptor())
     assert str(error).isprintable()
     assert len(str(error)) <= 500
 
 
-def test_no_text_form_of_a_secret_shows_it() -> None:
+def test_str_and_repr_hide_the_secret() -> None:
     secret = Secret(SECRET)
     assert SECRET not in f"{secret} {secret!r} {[secret]}"
 
 
-def test_a_proof_is_of_one_role_and_one_pair_of_hellos() -> None:
+def test_a_proof_is_bound_to_one_role_and_one_pair_of_hellos() -> None:
     secret = Secret(SECRET)
     proof = secret.prove(Role.DIALER, b"hello", b"answer")
     assert secret.is_proven(proof, Role.DIALER, b"hello", b"answer")
@@ -311,7 +311,7 @@ def test_a_proof_is_of_one_role_and_one_pair_of_hellos() -> None:
 
 
 @given(st.lists(st.binary(min_size=5, max_size=120), min_size=1, max_size=3), st.booleans())
-def test_an_acceptor_answers_or_refuses_any_bytes(frames: list[bytes], has_secret: bool) -> None:
+def test_random_bytes_never_get_past_an_acceptor(frames: list[bytes], has_secret: bool) -> None:
     answers = Acceptor(secret=SECRET if has_secret else None)
     for frame in frames:
         try:
@@ -322,7 +322,7 @@ def test_an_acceptor_answers_or_refuses_any_bytes(frames: list[bytes], has_secre
 
 
 @given(st.lists(st.binary(min_size=5, max_size=120), min_size=1, max_size=3))
-def test_a_dialer_takes_or_refuses_any_bytes(frames: list[bytes]) -> None:
+def test_random_bytes_never_get_past_a_dialer(frames: list[bytes]) -> None:
     asks = dialer(secret=SECRET)
     asks.start()
     for frame in frames:
@@ -334,7 +334,7 @@ def test_a_dialer_takes_or_refuses_any_bytes(frames: list[bytes]) -> None:
 
 
 @given(st.integers(0, 1 << 16), st.integers(0, 7), st.booleans())
-def test_one_changed_bit_never_gets_a_node_in_that_has_to_prove_itself(place: int, bit: int, in_proof: bool) -> None:
+def test_a_flipped_bit_in_the_signed_bytes_fails_authentication(place: int, bit: int, in_proof: bool) -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET)
     frames = [bytearray(asks.start()[PREFIX_BYTES:])]
     other = dialer(secret=SECRET)
@@ -350,13 +350,13 @@ def test_one_changed_bit_never_gets_a_node_in_that_has_to_prove_itself(place: in
             answers.received(bytes(frame))
     except MalformedMessage:
         pass
-    # what isn't under the proof: the header's correlation id and client id
+    # the proof doesn't cover the header's correlation id and client id
     assert answers.peer is None or spot < 11
     assert answers.peer is None or answers.peer == replace(answers.peer, node_id=1)
 
 
 def _answered(secret: str | None = None, **fields: object) -> HelloRefused:
-    """What node 1, which wants node 2, makes of an answer with these fields."""
+    """The error that node 1 raises when it dials node 2 and gets a response with these fields."""
     asks = dialer(secret=secret)
     asks.start()
     with pytest.raises(HelloRefused) as caught:

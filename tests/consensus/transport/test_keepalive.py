@@ -1,4 +1,4 @@
-"""When a silent connection is asked, and when it is given up, in virtual time."""
+"""When a silent connection is pinged and when it is dropped, in virtual time."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ CHECK_MS = 50
 
 
 class Watched:
-    """A connection that is checked in time unless a test says otherwise."""
+    """A connection that is checked on schedule unless a test says otherwise."""
 
     def __init__(self) -> None:
         self.now_ms = 0.0
         self.keepalive = Keepalive(SILENCE_MS, IDLE_PING_MS, CHECK_MS, 0.0)
 
     def verdicts(self, duration_ms: int, *, is_waiting: bool) -> Iterable[tuple[float, Verdict]]:
-        """When it isn't fine, and what it is then."""
+        """Yield the time and verdict of each check that isn't FINE."""
         end_ms = self.now_ms + duration_ms
         while self.now_ms < end_ms:
             self.now_ms += CHECK_MS
@@ -28,19 +28,19 @@ class Watched:
                 yield self.now_ms, verdict
 
 
-def test_who_owes_an_answer_is_pinged_and_then_given_up() -> None:
+def test_a_peer_that_owes_a_response_is_pinged_and_then_dropped() -> None:
     verdicts = list(Watched().verdicts(SILENCE_MS, is_waiting=True))
     assert verdicts == [(SILENCE_MS / 2, Verdict.PING), (SILENCE_MS, Verdict.DEAD)]
 
 
-def test_whoever_answers_pings_may_take_his_time_for_a_request() -> None:
+def test_a_peer_that_answers_pings_may_take_long_over_a_request() -> None:
     watched = Watched()
     for _ in range(20):
         assert [verdict for _, verdict in watched.verdicts(SILENCE_MS - CHECK_MS, is_waiting=True)] == [Verdict.PING]
         watched.keepalive.heard()
 
 
-def test_an_idle_connection_is_pinged_now_and_then() -> None:
+def test_an_idle_connection_is_pinged_periodically() -> None:
     watched = Watched()
     assert list(watched.verdicts(IDLE_PING_MS, is_waiting=False)) == [(IDLE_PING_MS, Verdict.PING)]
     watched.keepalive.heard()
@@ -60,7 +60,7 @@ def test_silence_from_before_a_request_does_not_count() -> None:
     assert Verdict.DEAD not in [verdict for _, verdict in verdicts]
 
 
-def test_a_loop_that_was_held_up_blames_nobody() -> None:
+def test_a_stalled_event_loop_does_not_count_as_peer_silence() -> None:
     watched = Watched()
     watched.now_ms += 60_000
     assert watched.keepalive.check(watched.now_ms, is_waiting=True) is Verdict.FINE

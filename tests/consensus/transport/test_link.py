@@ -79,7 +79,7 @@ def test_a_node_that_starts_later_is_found() -> None:
     run(story())
 
 
-def test_a_node_that_is_heard_of_is_dialed_without_a_wait() -> None:
+def test_an_incoming_connection_skips_the_reconnect_backoff() -> None:
     patient = dataclasses.replace(QUICK, reconnect_least_ms=60_000, reconnect_most_ms=60_000)
 
     async def story() -> None:
@@ -96,7 +96,7 @@ def test_a_node_that_is_heard_of_is_dialed_without_a_wait() -> None:
     run(story())
 
 
-def test_each_time_that_a_node_is_lost_the_log_says_why(caplog: pytest.LogCaptureFixture) -> None:
+def test_every_loss_of_a_node_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     def told() -> int:
         return sum("no control connection to node 2" in line for line in caplog.text.splitlines())
 
@@ -114,7 +114,7 @@ def test_each_time_that_a_node_is_lost_the_log_says_why(caplog: pytest.LogCaptur
     run(story())
 
 
-def test_peers_are_those_of_the_last_word() -> None:
+def test_the_latest_peer_list_replaces_the_previous_one() -> None:
     async def story() -> None:
         nodes = one, other, third = await cluster(3)
         one.meet({1: one.address, 3: third.address})
@@ -139,7 +139,7 @@ def test_peers_are_those_of_the_last_word() -> None:
     run(story())
 
 
-def test_whoever_waits_for_a_node_that_goes_is_told_that_the_outcome_is_unknown() -> None:
+def test_pending_requests_fail_when_the_peer_stops() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         other.answer = lambda request, peer: asyncio.sleep(60)
@@ -153,7 +153,7 @@ def test_whoever_waits_for_a_node_that_goes_is_told_that_the_outcome_is_unknown(
     run(story())
 
 
-def test_a_node_that_stops_leaves_those_who_wait_with_an_error() -> None:
+def test_pending_requests_fail_when_the_local_node_stops() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         other.answer = lambda request, peer: asyncio.sleep(60)
@@ -167,7 +167,7 @@ def test_a_node_that_stops_leaves_those_who_wait_with_an_error() -> None:
     run(story())
 
 
-def test_a_peer_that_accepts_and_never_says_hello_is_tried_again_and_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_peer_that_never_says_hello_times_out_and_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         mute = RawAcceptor(Manner.MUTE)
         one = await Node(1).start()
@@ -182,7 +182,7 @@ def test_a_peer_that_accepts_and_never_says_hello_is_tried_again_and_again(caplo
 
 
 @pytest.mark.parametrize("manner", [Manner.GREETS, Manner.DEAF])
-def test_a_peer_that_does_not_answer_any_more_is_noticed_and_replaced(manner: Manner) -> None:
+def test_an_unresponsive_peer_is_disconnected_and_redialed(manner: Manner) -> None:
     async def story() -> None:
         half_dead = RawAcceptor(manner)
         one = await Node(1).start()
@@ -198,7 +198,7 @@ def test_a_peer_that_does_not_answer_any_more_is_noticed_and_replaced(manner: Ma
     run(story())
 
 
-def test_up_and_down_take_turns_even_for_a_peer_that_greets_and_leaves() -> None:
+def test_up_and_down_events_alternate_even_for_a_peer_that_greets_and_leaves() -> None:
     async def story() -> None:
         hasty = RawAcceptor(Manner.LEAVES)
         one = await Node(1).start()
@@ -211,7 +211,7 @@ def test_up_and_down_take_turns_even_for_a_peer_that_greets_and_leaves() -> None
     run(story())
 
 
-def test_a_connection_that_was_lost_before_it_was_told_of_is_not_told_of() -> None:
+def test_a_connection_lost_before_it_was_reported_causes_no_event() -> None:
     async def story() -> None:
         one = await Node(1).start()
         one.meet({2: Address("127.0.0.1", 1)})
@@ -234,7 +234,7 @@ def test_an_idle_connection_that_died_is_noticed_too() -> None:
     run(story())
 
 
-def test_idle_connections_between_living_nodes_stay() -> None:
+def test_idle_connections_between_live_nodes_stay_open() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         await asyncio.sleep((3 * QUICK.idle_ping_ms + QUICK.control_silence_ms) / 1000)
@@ -261,7 +261,7 @@ def test_a_full_bulk_connection_delays_no_heartbeat() -> None:
     run(story())
 
 
-def test_what_a_peer_does_not_take_is_bounded_and_the_rest_is_dropped_and_counted() -> None:
+def test_messages_beyond_the_queue_limit_are_dropped_and_counted() -> None:
     limits = TransportLimits(queued_messages=50, unacknowledged_batches=4)
 
     async def story() -> None:
@@ -284,7 +284,7 @@ def test_what_a_peer_does_not_take_is_bounded_and_the_rest_is_dropped_and_counte
     run(story())
 
 
-def test_requests_that_nobody_answers_keep_neither_heartbeats_nor_rafts_messages_waiting() -> None:
+def test_unanswered_requests_delay_neither_heartbeats_nor_raft_messages() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2, limits=TransportLimits(outstanding_requests=5, unacknowledged_batches=1))
         beats = NodeHeartbeatResponse(term=3)
@@ -309,7 +309,7 @@ def test_requests_that_nobody_answers_keep_neither_heartbeats_nor_rafts_messages
     [(TransportLimits(outstanding_requests=10), 1), (TransportLimits(unsent_bytes=1 << 20), 1 << 19)],
     ids=["requests", "bytes"],
 )
-def test_no_more_is_outstanding_than_allowed(limits: TransportLimits, command_bytes: int) -> None:
+def test_outstanding_requests_and_bytes_are_limited(limits: TransportLimits, command_bytes: int) -> None:
     async def story() -> None:
         deaf = RawAcceptor(Manner.DEAF)
         one = await Node(1, limits=limits).start()
@@ -332,7 +332,7 @@ def test_no_more_is_outstanding_than_allowed(limits: TransportLimits, command_by
 
 
 async def moved(one: Node, other: Node) -> Address:
-    """The other starts anew at another address, which is in nobody's log; gives where it was."""
+    """Restart ``other`` at a new address that no log knows. Return its old address."""
     await other.stop()
     before, other._me = other.address, identity(other.id, start_id=b"another life 333")
     other.transport = other._make(Address("127.0.0.1", 0))
@@ -342,7 +342,7 @@ async def moved(one: Node, other: Node) -> Address:
     return before
 
 
-def test_a_node_that_says_where_it_is_now_is_found_there() -> None:
+def test_a_node_is_reached_at_the_new_address_it_announces() -> None:
     async def story() -> None:
         one, other = await cluster(2)
         before = await moved(one, other)
@@ -355,7 +355,7 @@ def test_a_node_that_says_where_it_is_now_is_found_there() -> None:
     run(story())
 
 
-def test_a_node_that_says_a_wrong_address_is_looked_for_where_it_is_known_to_be_too() -> None:
+def test_a_node_that_announces_a_wrong_address_is_still_reached_at_its_known_one() -> None:
     async def story() -> None:
         one, other, third = await cluster(3)
         await one.stop()
@@ -370,7 +370,7 @@ def test_a_node_that_says_a_wrong_address_is_looked_for_where_it_is_known_to_be_
     run(story())
 
 
-def test_nodes_that_know_nothing_of_each_others_places_meet_when_one_asks_the_other() -> None:
+def test_two_moved_nodes_reconnect_when_one_asks_the_other_to_join() -> None:
     async def story() -> None:
         one, other = await cluster(2)
         nowhere = await moved(one, other)
@@ -392,7 +392,7 @@ def test_nodes_that_know_nothing_of_each_others_places_meet_when_one_asks_the_ot
 
 
 @pytest.mark.parametrize(("reasons", "told", "is_expected"), [(2, 2, True), (1000, MAX_REASONS, True), (2, 0, False)])
-def test_reasons_why_a_node_is_not_found_are_told_once_and_only_while_it_should_be_up(
+def test_each_dial_failure_reason_is_logged_once_and_only_if_the_node_should_be_up(
     reasons: int, told: int, is_expected: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story() -> None:
@@ -417,7 +417,7 @@ def test_reasons_why_a_node_is_not_found_are_told_once_and_only_while_it_should_
     assert len(caplog.messages) == told
 
 
-def test_whatever_is_said_of_where_a_node_is_every_other_try_goes_to_its_known_address() -> None:
+def test_every_other_dial_goes_to_the_known_address_whatever_is_announced() -> None:
     async def story() -> None:
         known = Address("127.0.0.1", 9)
         tried: list[Address] = []

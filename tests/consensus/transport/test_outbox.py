@@ -1,4 +1,4 @@
-"""What waits for a connection, and what doesn't fit."""
+"""A connection's bounded queue of outgoing messages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from walrusmq.consensus.transport.outbox import Outbox
 
 
-def test_messages_leave_in_their_order_and_as_many_as_fit() -> None:
+def test_messages_are_taken_in_order_up_to_the_size_limit() -> None:
     outbox: Outbox[str] = Outbox(10, 1000)
     for name in "abcd":
         assert outbox.put(name, 100)
@@ -18,7 +18,7 @@ def test_messages_leave_in_their_order_and_as_many_as_fit() -> None:
     assert outbox.take(1000) == []
 
 
-def test_no_more_messages_or_bytes_are_kept_than_allowed() -> None:
+def test_queued_messages_and_bytes_are_limited() -> None:
     outbox: Outbox[int] = Outbox(3, 100)
     assert [outbox.put(number, 10) for number in range(5)] == [True, True, True, False, False]
     outbox = Outbox(100, 25)
@@ -26,7 +26,7 @@ def test_no_more_messages_or_bytes_are_kept_than_allowed() -> None:
 
 
 @given(st.lists(st.integers(0, 40) | st.none()))
-def test_its_size_is_that_of_what_is_in_it(steps: list[int | None]) -> None:
+def test_the_size_always_matches_the_content(steps: list[int | None]) -> None:
     outbox: Outbox[int] = Outbox(5, 100)
     inside: list[int] = []
     for size in steps:

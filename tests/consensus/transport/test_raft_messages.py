@@ -1,4 +1,4 @@
-"""Every type of Raft's messages survives the trip."""
+"""Every type of Raft message round-trips through the wire format."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CODEC = codec(RaftMessagesRequest, 0)
 
 
 def carried(sent: list[Message], sender: int = SENDER, to: int = RECEIVER) -> list[Message]:
-    """What comes out on the other side."""
+    """Encode and decode the messages."""
     data = CODEC.encode(to_wire(sent))
     request, end = CODEC.decode(memoryview(data))
     assert end == len(data)
@@ -29,7 +29,7 @@ def carried(sent: list[Message], sender: int = SENDER, to: int = RECEIVER) -> li
 
 @pytest.mark.parametrize("cls", MESSAGE_TYPES)
 @given(data=st.data())
-def test_a_message_of_each_type_comes_out_as_it_went_in(cls: type, data: st.DataObject) -> None:
+def test_every_message_type_round_trips(cls: type, data: st.DataObject) -> None:
     message = data.draw(messages_of(cls))
     assert carried([message]) == [message]
 
@@ -46,12 +46,12 @@ def test_the_estimate_of_a_size_is_never_too_small(message: Message) -> None:
 
 
 @given(messages)
-def test_who_a_message_is_from_is_the_connections_word(message: Message) -> None:
+def test_sender_and_receiver_come_from_the_connection(message: Message) -> None:
     (got,) = carried([message], sender=8, to=9)
     assert (got.sender, got.to) == (8, 9)
 
 
-def test_every_type_has_its_form_with_all_its_fields() -> None:
+def test_every_type_has_a_wire_form_with_all_its_fields() -> None:
     assert set(FORMS) == set(MESSAGE_TYPES)
     for form in FORMS.values():
         assert {each.name for each in schema_of(form.struct).fields} == set(form.names)
@@ -59,7 +59,7 @@ def test_every_type_has_its_form_with_all_its_fields() -> None:
     assert tagged == {form.field for form in FORMS.values()}
 
 
-def test_a_message_of_an_unknown_type_is_passed_over() -> None:
+def test_a_message_of_an_unknown_type_is_skipped() -> None:
     unknown = RaftMessagesRequest(messages=[RaftMessage(term=4)])
     assert from_wire(unknown, SENDER, RECEIVER) == []
 

@@ -1,4 +1,4 @@
-"""Nodes that don't belong together, and nodes that want to."""
+"""Nodes that must not connect to each other, and nodes that ask to join."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def run(story: Coroutine[Any, Any, None]) -> None:
 
 
 def story_of_strangers(one: Node, other: Node, caplog: pytest.LogCaptureFixture, *words: str) -> None:
-    """Nodes that try to reach each other, and log why they don't; once each, not at each try."""
+    """Check that the nodes fail to connect, and that the reason is logged once, not on every attempt."""
 
     async def story() -> None:
         await one.start()
@@ -49,30 +49,30 @@ def story_of_strangers(one: Node, other: Node, caplog: pytest.LogCaptureFixture,
     assert SECRET not in caplog.text
 
 
-def test_nodes_with_different_secrets_stay_apart(caplog: pytest.LogCaptureFixture) -> None:
+def test_nodes_with_different_secrets_cannot_connect(caplog: pytest.LogCaptureFixture) -> None:
     one, other = Node(1, secret=SECRET), Node(2, secret=f"not {SECRET}")
     story_of_strangers(one, other, caplog, "the cluster.secret of node 1 doesn't match that of node 2")
 
 
-def test_a_node_without_the_secret_stays_out(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_without_the_secret_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     story_of_strangers(Node(1), Node(2, secret=SECRET), caplog, "node 2 has a cluster.secret and node 1 has none")
 
 
-def test_a_node_of_another_cluster_stays_out(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_of_another_cluster_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     one = Node(1, me=identity(1, cluster_id=OTHER_CLUSTER))
     story_of_strangers(one, Node(2), caplog, f"node 1 belongs to cluster {OTHER_CLUSTER}")
 
 
-def test_an_address_with_another_node_behind_it_is_named(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_wrong_node_at_an_address_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     story_of_strangers(Node(1), Node(3), caplog, "node 3 listens here, not node 2")
 
 
-def test_versions_that_do_not_meet_are_named(caplog: pytest.LogCaptureFixture) -> None:
+def test_incompatible_versions_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     newer = Node(1, me=identity(1, min_version=3, max_version=4))
     story_of_strangers(newer, Node(2), caplog, "node 2 speaks versions 0 to 0 between nodes, node 1 3 to 4")
 
 
-def test_two_processes_with_one_id_do_not_take_each_others_place() -> None:
+def test_a_second_process_with_the_same_id_does_not_displace_the_first() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         twin = await Node(1, me=identity(1, start_id=b"a copied folder.")).start()
@@ -88,7 +88,7 @@ def test_two_processes_with_one_id_do_not_take_each_others_place() -> None:
     run(story())
 
 
-def test_a_newer_incarnation_takes_the_place_of_an_older_one_and_not_the_other_way() -> None:
+def test_a_newer_incarnation_replaces_an_older_one_but_not_the_reverse() -> None:
     async def story() -> None:
         other = await Node(2).start()
         older = await Node(1, me=identity(1, incarnation=5)).start()
@@ -106,7 +106,7 @@ def test_a_newer_incarnation_takes_the_place_of_an_older_one_and_not_the_other_w
     run(story())
 
 
-def test_later_hellos_tell_of_the_registration() -> None:
+def test_hellos_carry_the_incarnation_after_registration() -> None:
     async def story() -> None:
         one, other = await Node(1).start(), await Node(2).start()
         one.transport.registered(41)
@@ -120,7 +120,7 @@ def test_later_hellos_tell_of_the_registration() -> None:
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::"])
-def test_nobody_listens_to_the_world_without_a_secret(host: str) -> None:
+def test_listening_on_all_interfaces_requires_a_secret(host: str) -> None:
     async def story() -> None:
         node = Node(1)
         open_to_all = Transport(identity(1), Address(host, 0), node)
@@ -162,7 +162,7 @@ def test_a_node_without_an_id_may_ask_to_join(secret: str | None) -> None:
     run(story())
 
 
-def test_what_keeps_a_node_from_joining_is_named() -> None:
+def test_a_failed_join_raises_a_specific_error() -> None:
     async def story() -> None:
         member = await Node(2).start()
         with pytest.raises(OtherCluster):

@@ -1,4 +1,4 @@
-"""Two and three nodes on real sockets: what arrives, what fails how, and what comes back."""
+"""Two and three nodes on real sockets: delivery, failures and recovery."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def indexes(node: Node, sender: int) -> list[int]:
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 @pytest.mark.parametrize("count", [2, 3])
-def test_messages_arrive_whole_and_in_order_from_and_to_everybody(count: int, secret: str | None) -> None:
+def test_messages_arrive_intact_and_in_order_between_all_nodes(count: int, secret: str | None) -> None:
     async def story() -> None:
         nodes = await cluster(count, secret=secret)
         pairs = [(one, other) for one in nodes for other in nodes if one is not other]
@@ -60,14 +60,14 @@ def test_messages_arrive_whole_and_in_order_from_and_to_everybody(count: int, se
     run(story())
 
 
-def test_messages_of_a_turn_share_frames() -> None:
+def test_messages_sent_in_one_turn_share_frames() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         before = one.transport.counters.bytes_sent
         for number in range(100):
             one.transport.send(2, answer(1, 2, number))
         await until(lambda: len(other.messages) == 100)
-        # the answer to another message is some 80 bytes; a frame of its own would cost 20 more, and its answer
+        # each message is about 80 bytes; a separate frame would add 20, and need its own response
         assert one.transport.counters.bytes_sent - before < 100 * 90
         assert one.transport.counters.raft_messages_sent == other.transport.counters.raft_messages_received == 100
         await stop_all(list(nodes))
@@ -75,7 +75,7 @@ def test_messages_of_a_turn_share_frames() -> None:
     run(story())
 
 
-def test_the_largest_commands_and_pieces_of_snapshots_arrive() -> None:
+def test_the_largest_commands_and_snapshot_pieces_arrive() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         entries = (Entry(1, 1, bytes(MAX_COMMAND_BYTES)),)
@@ -120,7 +120,7 @@ class NoController(KafkaError):
     code = ErrorCode.NOT_CONTROLLER
 
 
-def test_errors_of_those_who_serve_come_as_codes_and_cost_no_connection(caplog: pytest.LogCaptureFixture) -> None:
+def test_handler_errors_become_error_codes_and_keep_the_connection_open(caplog: pytest.LogCaptureFixture) -> None:
     def fail(error: Exception) -> Any:
         raise error
 
@@ -144,7 +144,7 @@ def test_errors_of_those_who_serve_come_as_codes_and_cost_no_connection(caplog: 
     run(story())
 
 
-def test_a_defect_in_what_takes_messages_costs_one_connection_and_no_node(caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exception_in_the_receiver_only_drops_one_connection(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         taken = other.received
@@ -161,7 +161,7 @@ def test_a_defect_in_what_takes_messages_costs_one_connection_and_no_node(caplog
     run(story())
 
 
-def test_whoever_takes_longer_than_asked_for_is_not_waited_for_and_not_cut_off() -> None:
+def test_a_slow_request_times_out_without_closing_the_connection() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         gate = asyncio.Event()
@@ -185,7 +185,7 @@ def test_whoever_takes_longer_than_asked_for_is_not_waited_for_and_not_cut_off()
     run(story())
 
 
-def test_what_cannot_be_sent_says_so_at_once() -> None:
+def test_an_impossible_send_fails_immediately() -> None:
     async def story() -> None:
         one = await Node(1, limits=TransportLimits(control_frame_bytes=1000)).start()
         assert not one.transport.send(2, answer(1, 2, 0))
@@ -253,7 +253,7 @@ def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) -> Non
     run(story())
 
 
-def test_a_transport_that_has_stopped_dials_nobody() -> None:
+def test_a_stopped_transport_does_not_dial() -> None:
     async def story() -> None:
         nodes = one, other = await cluster(2)
         await one.stop()
@@ -267,7 +267,7 @@ def test_a_transport_that_has_stopped_dials_nobody() -> None:
     run(story())
 
 
-def test_a_transport_that_never_started_stops() -> None:
+def test_a_transport_that_never_started_can_be_stopped() -> None:
     run(Node(1).stop())
 
 

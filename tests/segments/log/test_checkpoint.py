@@ -1,4 +1,4 @@
-"""Checkpoints and the clean marker: what they say comes back, or nothing does."""
+"""Checkpoints and the clean marker are either read back intact or ignored."""
 
 from __future__ import annotations
 
@@ -40,21 +40,21 @@ def a_folder(parent: Path) -> PartitionFolder:
     return folder
 
 
-def test_a_checkpoint_comes_back(tmp_path: Path) -> None:
+def test_a_checkpoint_round_trips(tmp_path: Path) -> None:
     folder = a_folder(tmp_path)
     assert read_checkpoint(files, folder, 3, 100) is None
     write_checkpoint(files, folder, POINT)
     assert read_checkpoint(files, folder, 3, 100) == POINT
 
 
-def test_a_checkpoint_of_another_segment_is_not_taken(tmp_path: Path) -> None:
+def test_a_checkpoint_of_another_segment_is_ignored(tmp_path: Path) -> None:
     folder = a_folder(tmp_path)
     write_checkpoint(files, folder, POINT)
     assert read_checkpoint(files, folder, 3, 101) is None
     assert read_checkpoint(files, folder, 4, 100) is None
 
 
-def test_a_checkpoint_that_was_damaged_is_not_taken(tmp_path: Path) -> None:
+def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
     folder = a_folder(tmp_path)
     write_checkpoint(files, folder, POINT)
     path = Path(folder.file(3, CHECKPOINT))
@@ -65,7 +65,7 @@ def test_a_checkpoint_that_was_damaged_is_not_taken(tmp_path: Path) -> None:
 
 
 @given(st.dictionaries(keys, points, max_size=5))
-def test_a_marker_comes_back_once(tmp_path_factory, found: dict[tuple[bytes, int], TrustedPoint]) -> None:  # type: ignore[no-untyped-def]
+def test_a_marker_can_only_be_read_once(tmp_path_factory, found: dict[tuple[bytes, int], TrustedPoint]) -> None:  # type: ignore[no-untyped-def]
     folder = tmp_path_factory.mktemp("data")
     leave_marker(files, str(folder), found)
     assert take_marker(files, str(folder)) == found
@@ -73,7 +73,7 @@ def test_a_marker_comes_back_once(tmp_path_factory, found: dict[tuple[bytes, int
     assert take_marker(files, str(folder)) == {}
 
 
-def test_a_marker_that_was_damaged_is_taken_away_and_not_believed(tmp_path: Path) -> None:
+def test_a_truncated_marker_is_ignored_and_removed(tmp_path: Path) -> None:
     leave_marker(files, str(tmp_path), {(TOPIC_ID, 0): POINT})
     path = tmp_path / MARKER_FILE
     whole = path.read_bytes()

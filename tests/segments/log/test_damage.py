@@ -1,4 +1,4 @@
-"""Logs with something wrong in the middle: what is whole on both sides of it stays."""
+"""Logs that are damaged in the middle. The intact batches on both sides are kept."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def a_log(*contents: bytes) -> tuple[bytes, list[int]]:
 
 
 def stretches(log: bytes) -> list[Stretch]:
-    """The damage that a scan of the log comes upon."""
+    """The damage that a scan of the log finds."""
 
     def read(size: int, position: int) -> bytes:
         return log[position : position + size]
@@ -42,7 +42,7 @@ def stretches(log: bytes) -> list[Stretch]:
     return []
 
 
-def test_a_flipped_bit_costs_no_batch_but_the_one_that_has_it() -> None:
+def test_a_flipped_bit_only_affects_its_own_batch() -> None:
     log, starts = a_log(b"a", b"b" * 40, b"c", b"d")
     start, end = starts[1], starts[2]
     for position in range(start, end):
@@ -62,14 +62,14 @@ def test_several_damaged_places_are_found() -> None:
 
 
 def test_a_log_that_was_cut_anywhere_has_a_torn_tail_and_no_damage() -> None:
-    """Even where a record holds batches of a log like this one."""
+    """This holds even if a record's value contains valid batches."""
     inner, _ = a_log(b"x", b"y", b"z")
     log, starts = a_log(b"a", inner)
     for size in range(starts[1], len(log)):
         assert stretches(log[:size]) == []
 
 
-def test_a_search_gives_up_where_somebody_has_planted_what_looks_like_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_search_gives_up_after_too_many_fake_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(damage, "MAX_FALSE_BATCHES", 5)
     log, starts = a_log(*(b"%d" % number for number in range(9)))
     wrong = bytearray(log)
@@ -79,7 +79,7 @@ def test_a_search_gives_up_where_somebody_has_planted_what_looks_like_batches(mo
 
 
 @in_loop
-async def test_what_is_whole_behind_a_damaged_batch_stays_after_a_kill(
+async def test_intact_batches_after_a_damaged_one_survive_a_kill(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     disk = CrashDisk(tmp_path)
@@ -113,7 +113,7 @@ async def test_what_is_whole_behind_a_damaged_batch_stays_after_a_kill(
 
 
 @in_loop
-async def test_after_such_a_recovery_a_new_epoch_is_wanted(tmp_path: Path) -> None:
+async def test_recovery_from_damage_requires_a_new_epoch(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -133,7 +133,7 @@ async def test_after_such_a_recovery_a_new_epoch_is_wanted(tmp_path: Path) -> No
 
 
 @in_loop
-async def test_what_a_power_loss_left_behind_a_hole_is_kept_and_not_served(
+async def test_data_after_a_hole_left_by_a_power_loss_is_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It was never acknowledged: its producer sends it again, together with what is missing."""

@@ -1,4 +1,4 @@
-"""Open files, bounded, and pinned ones that stay."""
+"""The pool limits the number of open files, and pinned files stay open."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def some_files(pool: HandlePool, folder: Path, count: int) -> list[LogFile]:
     return [LogFile(pool, str(folder / str(number))) for number in range(count)]
 
 
-def test_no_more_than_the_limit_are_open(files: WatchedFiles, tmp_path: Path) -> None:
+def test_open_files_never_exceed_the_limit(files: WatchedFiles, tmp_path: Path) -> None:
     pool = HandlePool(files, 3)
     for file in some_files(pool, tmp_path, 10):
         file.open(create=True)
@@ -34,7 +34,7 @@ def test_a_file_that_is_open_is_not_opened_again(files: WatchedFiles, tmp_path: 
     assert file.handle is file.open()
 
 
-def test_what_is_used_stays_open_while_others_come_and_go(files: WatchedFiles, tmp_path: Path) -> None:
+def test_a_frequently_used_file_is_not_evicted(files: WatchedFiles, tmp_path: Path) -> None:
     pool = HandlePool(files, 4)
     used, *others = some_files(pool, tmp_path, 40)
     handle = used.open(create=True)
@@ -76,7 +76,7 @@ def test_pinned_files_count_even_when_the_pool_has_let_go_of_them(files: Watched
     assert len(pool) == 4
 
 
-def test_a_file_that_isnt_pinned_goes_before_one_that_is(files: WatchedFiles, tmp_path: Path) -> None:
+def test_unpinned_files_are_evicted_first(files: WatchedFiles, tmp_path: Path) -> None:
     pool = HandlePool(files, 3)
     pinned, *others = some_files(pool, tmp_path, 10)
     handle = pinned.open(create=True)
@@ -86,7 +86,7 @@ def test_a_file_that_isnt_pinned_goes_before_one_that_is(files: WatchedFiles, tm
     assert pinned.handle is handle
 
 
-def test_half_of_the_files_may_be_pinned_by_whoever_can_do_without(files: WatchedFiles, tmp_path: Path) -> None:
+def test_optional_pins_may_use_half_of_the_pool(files: WatchedFiles, tmp_path: Path) -> None:
     first, second, third, _ = some_files(HandlePool(files, 4), tmp_path, 4)
     handles = [file.open(create=True) for file in (first, second)]
     for handle in handles:
@@ -100,7 +100,7 @@ def test_half_of_the_files_may_be_pinned_by_whoever_can_do_without(files: Watche
     assert third.may_be_pinned
 
 
-def test_a_pin_that_is_forgotten_doesnt_count(files: WatchedFiles, tmp_path: Path) -> None:
+def test_a_garbage_collected_pin_does_not_count(files: WatchedFiles, tmp_path: Path) -> None:
     pool = HandlePool(files, 1)
     first, second = some_files(pool, tmp_path, 2)
     first.open(create=True).pin()
@@ -140,7 +140,7 @@ def test_a_closed_pool_leaves_nothing_open(files: WatchedFiles, tmp_path: Path) 
     assert len(pool) == 0
 
 
-def test_a_handle_that_is_forgotten_with_its_pin_does_not_leak(files: WatchedFiles, tmp_path: Path) -> None:
+def test_an_abandoned_pinned_handle_does_not_leak(files: WatchedFiles, tmp_path: Path) -> None:
     (file,) = some_files(HandlePool(files, 1), tmp_path, 1)
     file.open(create=True).pin()
     file.close()

@@ -1,4 +1,4 @@
-"""The index files of a segment: what was written comes back, and whatever happens to them is noticed."""
+"""A segment's index files round-trip, and any damage to them is detected."""
 
 from __future__ import annotations
 
@@ -57,13 +57,13 @@ def columns(indexes: SegmentIndexes) -> list[list[int]]:
     return [list(c) for c in (offsets.relative_offsets, offsets.positions, times.timestamps, times.relative_offsets)]
 
 
-def test_no_files_cover_nothing(segment: Segment) -> None:
+def test_missing_files_give_empty_indexes(segment: Segment) -> None:
     indexes, covered = segment.load()
     assert covered == 0
     assert columns(indexes) == [[], [], [], []]
 
 
-def test_blocks_written_one_by_one_come_back_as_one(segment: Segment) -> None:
+def test_blocks_written_one_by_one_load_as_one_index(segment: Segment) -> None:
     for batches in (3, 1, 0, 10):
         segment.grow(batches)
         segment.write()
@@ -73,7 +73,7 @@ def test_blocks_written_one_by_one_come_back_as_one(segment: Segment) -> None:
     assert indexes.offsets.next_position == segment.indexes.offsets.next_position
 
 
-def test_blocks_beyond_the_trusted_end_are_not_taken_and_written_over(segment: Segment) -> None:
+def test_blocks_beyond_the_trusted_end_are_ignored_and_overwritten(segment: Segment) -> None:
     segment.grow(5)
     segment.write()
     trusted = segment.position
@@ -114,7 +114,7 @@ def test_a_damaged_file_is_good_up_to_the_damage(blocks: list[int], suffix: str,
         assert columns(indexes) == [column[:kept] for column in columns(segment.indexes)]
 
 
-def test_a_missing_file_takes_the_other_with_it(segment: Segment) -> None:
+def test_one_missing_index_file_invalidates_the_other(segment: Segment) -> None:
     segment.grow(8)
     segment.write()
     segment.path(TIMES).unlink()

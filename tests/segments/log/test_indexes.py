@@ -25,7 +25,7 @@ def fill(first_offset: int, sizes: list[tuple[int, int]]) -> tuple[OffsetIndex, 
 
 
 @given(first_offsets, batches)
-def test_a_floor_is_a_batch_at_or_before_and_near(first_offset: int, sizes: list[tuple[int, int]]) -> None:
+def test_floor_finds_a_nearby_batch_at_or_before_the_offset(first_offset: int, sizes: list[tuple[int, int]]) -> None:
     index, boundaries = fill(first_offset, sizes)
     for offset, position in boundaries[:-1]:
         found = index.floor(offset)
@@ -45,7 +45,7 @@ def test_a_floor_by_position_is_the_last_entry_up_to_it(
 
 
 @given(first_offsets, batches, st.data())
-def test_a_cut_index_is_that_of_the_shorter_log(
+def test_a_truncated_index_equals_the_index_of_the_shorter_log(
     first_offset: int, sizes: list[tuple[int, int]], data: st.DataObject
 ) -> None:
     index, boundaries = fill(first_offset, sizes)
@@ -73,7 +73,7 @@ times = st.integers(-1, 50)
 
 
 @given(st.lists(times, max_size=60), times)
-def test_nothing_as_late_lies_before_where_the_index_says_to_start(timestamps: list[int], wanted: int) -> None:
+def test_a_time_search_never_starts_after_a_matching_batch(timestamps: list[int], wanted: int) -> None:
     indexes = SegmentIndexes(100)
     for number, timestamp in enumerate(timestamps):
         indexes.note(100 + number, number * INDEX_INTERVAL_BYTES, timestamp)
@@ -86,7 +86,7 @@ def test_nothing_as_late_lies_before_where_the_index_says_to_start(timestamps: l
     assert indexes.max_timestamp == max(timestamps, default=-1)
 
 
-def test_a_time_that_stands_still_is_not_searched_from_its_beginning() -> None:
+def test_a_time_search_skips_a_run_of_equal_earlier_timestamps() -> None:
     index = TimeIndex(0)
     for timestamp, offset in [(5, 10), (5, 20), (5, 30), (6, 40)]:
         index.add(timestamp, offset)
@@ -95,7 +95,7 @@ def test_a_time_that_stands_still_is_not_searched_from_its_beginning() -> None:
     assert index.start_for(7) == 40
 
 
-def test_a_cut_index_has_nothing_at_or_behind_the_cut() -> None:
+def test_a_truncated_time_index_has_no_entries_from_the_cut_on() -> None:
     index = TimeIndex(0)
     for timestamp, offset in [(1, 10), (2, 20), (3, 30)]:
         index.add(timestamp, offset)

@@ -1,4 +1,4 @@
-"""Walking over a log's headers, on logs of any batches and on what is none."""
+"""Walking a log's batch headers, with valid logs and with garbage."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ shapes = st.lists(st.tuples(st.integers(1, 4), st.sampled_from([0, 10, 900, 5000
 
 
 def write_log(path: Path, shape: list[tuple[int, int]]) -> tuple[int, list[tuple[int, int, int]], int]:
-    """Its descriptor; (base offset, position, size) of each batch; its end."""
+    """Return the log's descriptor, the (base offset, position, size) of each batch, and its end position."""
     content = b""
     batches = []
     offset = 0
@@ -36,7 +36,7 @@ def write_log(path: Path, shape: list[tuple[int, int]]) -> tuple[int, list[tuple
 
 @settings(max_examples=50, deadline=None)
 @given(shapes, st.data())
-def test_the_batch_with_an_offset_is_found_from_any_batch_before(
+def test_the_batch_with_an_offset_is_found_from_any_earlier_batch(
     tmp_path_factory: pytest.TempPathFactory, shape: list[tuple[int, int]], data: st.DataObject
 ) -> None:
     fd, batches, end = write_log(tmp_path_factory.mktemp("walk") / "log", shape)
@@ -62,7 +62,7 @@ def test_the_last_boundary_is_that_of_the_last_batch_that_fits(
     files.close(fd)
 
 
-def test_an_offset_behind_the_last_batch_is_at_the_logs_end(tmp_path: Path) -> None:
+def test_an_offset_past_the_last_batch_is_at_the_logs_end(tmp_path: Path) -> None:
     fd, _, end = write_log(tmp_path / "log", [(2, 10)])
     assert find_batch(files, fd, 0, end, 2) == (end, 0)
     with pytest.raises(KafkaStorageError, match="no batch at position"):
@@ -71,9 +71,7 @@ def test_an_offset_behind_the_last_batch_is_at_the_logs_end(tmp_path: Path) -> N
 
 
 @given(st.binary(max_size=300))
-def test_bytes_that_are_no_batches_end_in_an_error_or_an_answer(
-    tmp_path_factory: pytest.TempPathFactory, content: bytes
-) -> None:
+def test_garbage_gives_a_result_or_a_storage_error(tmp_path_factory: pytest.TempPathFactory, content: bytes) -> None:
     path = tmp_path_factory.mktemp("walk") / "log"
     path.write_bytes(content)
     fd = files.open(str(path))

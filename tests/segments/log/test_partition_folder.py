@@ -23,24 +23,24 @@ from walrusmq.segments.log.partition_folder import (
 
 
 @given(st.binary(min_size=16, max_size=16), st.integers(0, 2**31 - 1))
-def test_a_folders_name_says_whose_it_is(topic_id: bytes, index: int) -> None:
+def test_a_folder_name_encodes_the_topic_id_and_partition(topic_id: bytes, index: int) -> None:
     assert parse_folder_name(folder_name(topic_id, index)) == (topic_id, index)
 
 
 @pytest.mark.parametrize(
     "name", ["", "topic", "-1", "abcd-0", f"{bytes(16).hex()}", f"{bytes(16).hex()}-", f"{bytes(16).hex()}-01"]
 )
-def test_other_names_are_not_ours(name: str) -> None:
+def test_other_names_are_not_recognised(name: str) -> None:
     assert parse_folder_name(name) is None
 
 
 @given(st.text(max_size=40))
-def test_no_name_is_an_error(name: str) -> None:
+def test_parsing_any_name_never_raises(name: str) -> None:
     key = parse_folder_name(name)
     assert key is None or folder_name(*key) == name
 
 
-def test_segments_files_go_together_and_missing_ones_are_no_matter(tmp_path: Path) -> None:
+def test_a_segments_files_are_removed_together_and_missing_ones_are_ignored(tmp_path: Path) -> None:
     folder = PartitionFolder(OsFiles(), str(tmp_path), "t", TOPIC_ID, 0)
     assert not folder.is_made
     log_path = folder.file(1, LOG)
@@ -59,7 +59,7 @@ def test_segments_files_go_together_and_missing_ones_are_no_matter(tmp_path: Pat
     assert folder.create(log_path) == (folder.path,)
 
 
-def test_of_a_sealed_segment_only_the_generation_that_counts_is_left(tmp_path: Path) -> None:
+def test_only_the_current_generation_of_a_sealed_segment_is_kept(tmp_path: Path) -> None:
     folder = PartitionFolder(OsFiles(), str(tmp_path), "t", TOPIC_ID, 0)
     folder.create(folder.file(1, LOG))
     for generation in (0, 1, 2, 3):

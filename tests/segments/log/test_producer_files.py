@@ -1,4 +1,4 @@
-"""The producers' file of a segment, and making it again from the segments before."""
+"""A segment's producer state file, and how it is rebuilt from earlier segments."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NEVER = LogConfig(durability=Durability.NEVER)
 SNAPSHOT = [ProducerSnapshot(7, 0, NOW_MS, (ProducerBatch(0, 2, 40, 43, 9), ProducerBatch(3, 3, 43, 44, 9)), sender=8)]
 
 
-def test_what_was_written_comes_back_for_the_same_first_offset(tmp_path: Path) -> None:
+def test_a_producer_file_is_only_valid_for_the_same_first_offset(tmp_path: Path) -> None:
     folder = PartitionFolder(OsFiles(), str(tmp_path), "t", bytes(16), 0)
     Path(folder.path).mkdir()
     assert read_producers(OsFiles(), folder, 2, 44) is None
@@ -49,7 +49,7 @@ async def a_chain_of_three(folder: Path) -> tuple[SegmentStore, Partition, Image
 
 @pytest.mark.parametrize("lost", [[4], [4, 3], [4, 3, 2]])
 @in_loop
-async def test_a_lost_file_is_made_again_from_the_segments_before(tmp_path: Path, lost: list[int]) -> None:
+async def test_a_lost_file_is_rebuilt_from_earlier_segments(tmp_path: Path, lost: list[int]) -> None:
     store, partition, image, states = await a_chain_of_three(tmp_path)
     folder, files = partition.log.folder, partition.shared.files
     for segment_id in lost:
@@ -63,7 +63,7 @@ async def test_a_lost_file_is_made_again_from_the_segments_before(tmp_path: Path
 
 @pytest.mark.parametrize("damage", ["removed", "zeros"])
 @in_loop
-async def test_what_cannot_be_read_is_forgotten_with_an_error_line(
+async def test_an_unreadable_segment_is_skipped_with_a_logged_error(
     tmp_path: Path, damage: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     store, partition, image, _ = await a_chain_of_three(tmp_path)

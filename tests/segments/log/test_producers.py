@@ -42,7 +42,7 @@ class Log:
     def append(
         self, sequence: int, entries: int = 1, *, id: int = 7, epoch: int = 0, now_ms: int = NOW_MS, sender: int = 0
     ) -> int:
-        """The base offset that the producer is told."""
+        """Return the base offset that the producer would get."""
         last = (sequence + entries - 1) & MAX_SEQUENCE
         original = self.producers.check(id, epoch, sequence, last, now_ms)
         if original is not None:
@@ -53,7 +53,7 @@ class Log:
         return base_offset
 
 
-def test_the_scenario_that_was_asked_of_kafka() -> None:
+def test_verdicts_match_those_recorded_from_kafka() -> None:
     log = Log()
     assert [log.append(*batch) for batch in [(0, 2), (0, 2), (2, 1), (3, 3), (2, 1), (0, 2)]] == [0, 0, 2, 3, 2, 0]
     for refused in [(9, 1), (4, 3), (3, 2)]:
@@ -65,7 +65,7 @@ def test_the_scenario_that_was_asked_of_kafka() -> None:
     assert log.append(7) == 7
 
 
-def test_a_new_epoch_begins_at_zero_and_ends_the_old_one() -> None:
+def test_a_new_epoch_begins_at_zero_and_fences_the_old_one() -> None:
     log = Log()
     log.append(0, epoch=1)
     with pytest.raises(InvalidProducerEpoch):
@@ -84,7 +84,7 @@ def test_an_unknown_producer_may_start_anywhere() -> None:
     assert log.append(6, epoch=3) == 1
 
 
-def test_after_the_largest_sequence_number_comes_zero() -> None:
+def test_sequence_numbers_wrap_to_zero() -> None:
     log = Log()
     assert [log.append(MAX_SEQUENCE - 1), log.append(MAX_SEQUENCE, 2), log.append(MAX_SEQUENCE, 2)] == [0, 1, 1]
     assert log.append(1) == 3
@@ -102,25 +102,25 @@ def test_a_producer_that_was_idle_too_long_is_forgotten() -> None:
 
 
 def knows(log: Log, id: int) -> bool:
-    """Whether a retry of the producer's first batch is told from a new one."""
+    """Whether the log still remembers the producer."""
     state = {each.producer_id for each in log.producers.snapshot(NOW_MS)}
     return id in state
 
 
 @given(st.ip_addresses(), st.integers(0, 65535))
-def test_a_sender_is_a_positive_int64_since_other_nodes_are_told_of_it(host: object, port: int) -> None:
+def test_a_sender_id_fits_a_non_negative_int64(host: object, port: int) -> None:
     assert 0 <= sender_id(str(host), port) < 2**63
 
 
 @given(st.integers(-(2**63), 2**63 - 1))
-def test_whatever_sender_another_node_names_can_be_stored(sender: int) -> None:
+def test_any_sender_id_from_another_node_can_be_stored(sender: int) -> None:
     log = Log()
     log.append(0, sender=sender)
     stored = log.producers.snapshot(NOW_MS)
     assert decode_snapshot(encode_snapshot(stored)) == stored
 
 
-def test_whoever_has_most_producers_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_eviction_starts_with_the_sender_that_has_the_most_producers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(producers_module, "MAX_PRODUCERS", 100)
     log = Log()
     log.append(0, id=1, sender=sender_id("10.0.0.1", 5000))
@@ -135,7 +135,7 @@ def test_whoever_has_most_producers_makes_room(monkeypatch: pytest.MonkeyPatch) 
     assert not knows(log, 100)
 
 
-def test_the_producers_idle_longest_make_room_where_all_have_as_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_longest_idle_producers_are_evicted_when_senders_are_tied(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(producers_module, "MAX_PRODUCERS", 100)
     log = Log()
     for number in range(100):
@@ -146,7 +146,7 @@ def test_the_producers_idle_longest_make_room_where_all_have_as_many(monkeypatch
     assert [knows(log, id) for id in (0, 1, 11, 12, 100)] == [True, False, False, True, True]
 
 
-def test_a_node_that_remembers_too_many_has_the_fullest_partitions_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_node_wide_limit_evicts_from_the_fullest_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(producers_module, "MAX_PRODUCERS_IN_ALL", 100)
     totals = ProducerTotals()
     full, small = Producers(DAY_MS, totals), Producers(DAY_MS, totals)
@@ -164,7 +164,7 @@ def test_a_node_that_remembers_too_many_has_the_fullest_partitions_make_room(mon
 
 @pytest.mark.parametrize("known", [0, 3])
 @pytest.mark.parametrize("start", [0, MAX_SEQUENCE - 1])
-def test_what_came_behind_a_refused_batch_gets_its_error_until_it_comes_again(known: int, start: int) -> None:
+def test_batches_after_a_refused_one_get_its_error_until_it_is_retried(known: int, start: int) -> None:
     log = Log()
     sequences = [(start + step) & MAX_SEQUENCE for step in range(known + 3)]
     for sequence in sequences[:known]:
@@ -180,7 +180,7 @@ def test_what_came_behind_a_refused_batch_gets_its_error_until_it_comes_again(kn
         log.append((third + 2) & MAX_SEQUENCE)
 
 
-def test_a_flood_of_refused_batches_costs_no_known_producer_its_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flood_of_refusals_does_not_evict_a_known_producers_refusal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(producers_module, "MAX_REFUSALS", 20)
     log = Log()
     log.append(0, sender=1)
@@ -191,7 +191,7 @@ def test_a_flood_of_refused_batches_costs_no_known_producer_its_answer(monkeypat
         log.append(2)
 
 
-def test_a_gap_that_another_node_may_fill_isnt_told_as_one() -> None:
+def test_a_gap_during_a_hand_over_gets_a_retriable_error() -> None:
     log = Log()
     log.append(0)
     log.producers.await_hand_over(NOW_MS)
@@ -203,7 +203,7 @@ def test_a_gap_that_another_node_may_fill_isnt_told_as_one() -> None:
         log.append(9, epoch=1, now_ms=NOW_MS + HAND_OVER_MS)
 
 
-def test_a_refused_batch_that_never_comes_again_is_a_gap_in_the_end() -> None:
+def test_a_refused_batch_that_is_never_retried_eventually_becomes_a_gap() -> None:
     log = Log()
     log.append(0)
     log.producers.refuse(7, 0, 1, KafkaStorageError("full"), NOW_MS)
@@ -231,7 +231,7 @@ def test_a_scan_of_the_log_finds_the_same_state() -> None:
     ),
     st.sampled_from([0, 1000, MAX_SEQUENCE - 3]),
 )
-def test_verdicts_are_those_of_a_model(traffic: list[tuple[int, int, int, int]], start: int) -> None:
+def test_verdicts_match_a_model(traffic: list[tuple[int, int, int, int]], start: int) -> None:
     """Each step: a producer, an epoch, how far its sequence is from the expected one, how many entries."""
     log = Log()
     accepted: dict[int, list[tuple[int, int, int, int]]] = {}  # by producer: (epoch, sequence, entries, base offset)

@@ -1,4 +1,4 @@
-"""Starting on what a crash or a stop left, with any file of a partition's folder damaged."""
+"""Recovery after a crash or a clean stop, with damage to any file in a partition's folder."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def small_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Crashed:
-    """A folder with a sealed segment, an open one with durable batches and some behind that nobody waited for."""
+    """A folder with a sealed segment and an open one, whose durable batches are followed by unsynced ones."""
 
     def __init__(self, folder: Path, durable: int, behind: int) -> None:
         self.folder = folder
@@ -81,7 +81,7 @@ class Crashed:
         return sorted(path for path in self.folder.rglob("*") if path.is_file())
 
     async def check(self) -> None:
-        """All that was durable is there, what is there is what was written, and the partition is whole again."""
+        """Check that all durable records survived, no others were invented, and the partition works again."""
         store = a_store(self.folder, self.disk)
         partition = a_partition(store, self.image)
         found = values(read_all(partition))
@@ -106,7 +106,7 @@ class Crashed:
 
 
 def damage(path: Path, least: int, data: st.DataObject) -> None:
-    """Cut, scramble or lengthen a file from some byte on, at `least` or behind it."""
+    """Truncate, corrupt or extend a file, at or after byte `least`."""
     content = path.read_bytes()
     at = data.draw(st.integers(min(least, len(content)), len(content)), label="damaged from")
     how = data.draw(st.sampled_from(["cut", "scramble", "zeros", "longer", "removed"]), label="how")
@@ -127,7 +127,7 @@ def damage(path: Path, least: int, data: st.DataObject) -> None:
 
 @settings(max_examples=120, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(0, 20), st.integers(0, 8), st.data())
-def test_any_damage_behind_what_is_durable_loses_nothing(
+def test_damage_beyond_the_durable_data_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, durable: int, behind: int, data: st.DataObject
 ) -> None:
     @in_loop
@@ -147,7 +147,7 @@ def test_any_damage_behind_what_is_durable_loses_nothing(
 
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(1, 20), st.data())
-def test_after_a_clean_stop_too_any_damage_beside_the_log_loses_nothing(
+def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, entries: int, data: st.DataObject
 ) -> None:
     @in_loop
@@ -165,7 +165,7 @@ def test_after_a_clean_stop_too_any_damage_beside_the_log_loses_nothing(
 
 
 @in_loop
-async def test_a_log_that_was_cut_at_any_byte_is_whole_batches_again(tmp_path: Path) -> None:
+async def test_a_log_cut_at_any_byte_recovers_to_whole_batches(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
     ends = [0]
@@ -189,7 +189,7 @@ async def test_a_log_that_was_cut_at_any_byte_is_whole_batches_again(tmp_path: P
 
 
 @in_loop
-async def test_one_line_says_what_was_done(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_recovery_logs_a_one_line_summary(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     crashed = Crashed(tmp_path, 5, 0)
     await crashed.crash()
     log = next(path for path in crashed.files() if path.name == "0000000002.log")
@@ -206,7 +206,7 @@ async def test_one_line_says_what_was_done(tmp_path: Path, caplog: pytest.LogCap
 
 
 @in_loop
-async def test_a_recovery_reads_only_what_lies_behind_the_last_checkpoint(tmp_path: Path) -> None:
+async def test_recovery_only_scans_from_the_last_checkpoint(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
@@ -228,7 +228,7 @@ async def test_a_recovery_reads_only_what_lies_behind_the_last_checkpoint(tmp_pa
 
 
 @in_loop
-async def test_a_log_that_lost_what_was_synced_is_read_from_its_start_and_gives_no_offset_twice(
+async def test_a_log_that_lost_synced_data_is_rescanned_and_reuses_no_offset(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     disk = CrashDisk(tmp_path)
@@ -250,7 +250,7 @@ async def test_a_log_that_lost_what_was_synced_is_read_from_its_start_and_gives_
     found = len(read_all(partition))
     assert 0 < found <= 3
     assert partition.read(found, 1000, True) is None, "there is nothing behind yet"
-    again = await append_durably(partition, "again", producer=Producer(7, 0, found))  # the next that producers know of
+    again = await append_durably(partition, "again", producer=Producer(7, 0, found))  # the next expected sequence
     assert again.base_offset == point.end_offset
     assert partition.recovery is not None
     assert partition.recovery.needs_rollover, "clients must be able to tell"
@@ -260,7 +260,7 @@ async def test_a_log_that_lost_what_was_synced_is_read_from_its_start_and_gives_
 
 @pytest.mark.parametrize("durability", [Durability.INTERVAL, Durability.NEVER])
 @in_loop
-async def test_an_unclean_start_without_a_sync_per_batch_wants_a_new_epoch(
+async def test_an_unclean_start_without_a_sync_per_batch_requires_a_new_epoch(
     tmp_path: Path, durability: Durability
 ) -> None:
     config = LogConfig(durability=durability)
@@ -285,7 +285,7 @@ async def test_an_unclean_start_without_a_sync_per_batch_wants_a_new_epoch(
 
 
 @in_loop
-async def test_with_a_sync_per_batch_an_unclean_start_goes_on_in_the_same_epoch(tmp_path: Path) -> None:
+async def test_with_a_sync_per_batch_an_unclean_start_keeps_the_epoch(tmp_path: Path) -> None:
     crashed = Crashed(tmp_path, 3, 0)
     await crashed.crash()
     store = a_store(tmp_path, crashed.disk)
@@ -297,8 +297,8 @@ async def test_with_a_sync_per_batch_an_unclean_start_goes_on_in_the_same_epoch(
 
 
 @in_loop
-async def test_offsets_that_were_deleted_do_not_come_again(tmp_path: Path) -> None:
-    """Under interval the log may end before its recorded start after a crash."""
+async def test_deleted_offsets_are_not_reused(tmp_path: Path) -> None:
+    """With fsync=interval, the log may end before its recorded start after a crash."""
     config = LogConfig(durability=Durability.INTERVAL)
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -328,7 +328,9 @@ async def test_offsets_that_were_deleted_do_not_come_again(tmp_path: Path) -> No
 
 
 @in_loop
-async def test_files_of_segments_that_are_not_in_the_chain_go(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_files_of_segments_outside_the_chain_are_removed_or_set_aside(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     crashed = Crashed(tmp_path, 2, 0)
     await crashed.crash()
     folder = next(path for path in crashed.files() if path.suffix == ".log").parent
@@ -350,7 +352,7 @@ async def test_files_of_segments_that_are_not_in_the_chain_go(tmp_path: Path, ca
 
 @pytest.mark.parametrize("what", ["the partition's folder", "the log"])
 @in_loop
-async def test_a_log_that_was_taken_away_after_a_clean_stop_keeps_its_end_and_comes_back(
+async def test_a_log_missing_after_a_clean_stop_keeps_its_end_offset_and_can_be_restored(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, what: str
 ) -> None:
     store = a_store(tmp_path)
@@ -380,7 +382,7 @@ async def test_a_log_that_was_taken_away_after_a_clean_stop_keeps_its_end_and_co
 
 
 @in_loop
-async def test_a_log_that_is_gone_after_a_crash_is_told_of(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_log_missing_after_a_crash_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     crashed = Crashed(tmp_path, 200, 0)
     await crashed.crash()
     assert any(path.suffix == ".checkpoint" for path in crashed.files())
@@ -392,7 +394,7 @@ async def test_a_log_that_is_gone_after_a_crash_is_told_of(tmp_path: Path, caplo
 
 @pytest.mark.parametrize("rollovers", [0, 1])
 @in_loop
-async def test_a_small_log_that_is_gone_after_a_crash_is_told_of_too(
+async def test_a_small_log_missing_after_a_crash_is_reported_too(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, rollovers: int
 ) -> None:
     disk, image = CrashDisk(tmp_path), Image()

@@ -1,4 +1,4 @@
-"""Sealed segments whose files aren't what their facts say."""
+"""Sealed segments whose files don't match their metadata."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ async def a_chain(folder: Path) -> tuple[Image, list[Path]]:
 
 
 @in_loop
-async def test_what_a_file_has_behind_its_facts_is_not_read(tmp_path: Path) -> None:
+async def test_bytes_past_the_sealed_size_are_ignored(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     with paths[1].open("ab") as file:
         file.write(b"never sealed")
@@ -64,7 +64,7 @@ async def test_what_a_file_has_behind_its_facts_is_not_read(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("lost", ["all", "a file", "some bytes", "all but some bytes"])
 @in_loop
-async def test_reads_go_on_behind_what_is_missing(tmp_path: Path, lost: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_reads_skip_missing_data(tmp_path: Path, lost: str, caplog: pytest.LogCaptureFixture) -> None:
     image, paths = await a_chain(tmp_path)
     size = image.sealed[1].size_bytes
     if lost == "a file":
@@ -82,9 +82,7 @@ async def test_reads_go_on_behind_what_is_missing(tmp_path: Path, lost: str, cap
 
 
 @in_loop
-async def test_reads_go_on_behind_a_batch_whose_length_was_damaged(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_reads_skip_a_batch_whose_length_was_damaged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     image, paths = await a_chain(tmp_path)
     data = bytearray(paths[1].read_bytes())
     second = int.from_bytes(data[8:12]) + 12
@@ -100,7 +98,7 @@ async def test_reads_go_on_behind_a_batch_whose_length_was_damaged(
 
 
 @in_loop
-async def test_reads_go_on_behind_the_last_sealed_segment(tmp_path: Path) -> None:
+async def test_reads_skip_from_a_missing_sealed_segment_to_the_open_one(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     paths[2].unlink()
     store = a_store(tmp_path)
@@ -114,7 +112,7 @@ async def test_reads_go_on_behind_the_last_sealed_segment(tmp_path: Path) -> Non
 @pytest.mark.parametrize("suffix", ["index", "times"])
 @pytest.mark.parametrize("damage", ["removed", "cut", "scrambled"])
 @in_loop
-async def test_an_index_that_was_lost_is_made_again(tmp_path: Path, suffix: str, damage: str) -> None:
+async def test_a_lost_index_is_rebuilt(tmp_path: Path, suffix: str, damage: str) -> None:
     image, paths = await a_chain(tmp_path)
     path = paths[1].with_suffix(f".{suffix}")
     good = path.read_bytes()
@@ -132,7 +130,7 @@ async def test_an_index_that_was_lost_is_made_again(tmp_path: Path, suffix: str,
 
 
 @in_loop
-async def test_a_large_index_is_made_again_in_the_background(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_index_is_rebuilt_in_the_background(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     image, paths = await a_chain(tmp_path)
     paths[1].with_suffix(".index").unlink()
     monkeypatch.setattr(sealed_log, "INLINE_REBUILD_BYTES", 100)
@@ -148,7 +146,7 @@ async def test_a_large_index_is_made_again_in_the_background(tmp_path: Path, mon
 
 
 @in_loop
-async def test_indexes_of_segments_that_are_not_read_leave_memory(tmp_path: Path) -> None:
+async def test_unused_indexes_are_evicted_from_memory(tmp_path: Path) -> None:
     image, _ = await a_chain(tmp_path)
     store = a_store(tmp_path)
     store.shared.index_cache._max_bytes = 2500
@@ -162,7 +160,7 @@ async def test_indexes_of_segments_that_are_not_read_leave_memory(tmp_path: Path
 
 
 @in_loop
-async def test_after_an_unclean_stop_with_never_sealed_logs_are_verified_before_they_are_served(tmp_path: Path) -> None:
+async def test_with_fsync_never_sealed_logs_are_verified_after_an_unclean_stop(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     (tmp_path / "segments.clean").unlink()
     content = bytearray(paths[1].read_bytes())
@@ -188,7 +186,7 @@ def indexes(entries: int) -> SegmentIndexes:
     return made
 
 
-def test_what_was_used_least_lately_goes_first() -> None:
+def test_the_least_recently_used_index_is_evicted_first() -> None:
     cache = IndexCache(3 * ENTRY_OVERHEAD_BYTES)
     logs: list[Any] = [Log() for _ in range(4)]
     for log in logs[:3]:
@@ -199,7 +197,7 @@ def test_what_was_used_least_lately_goes_first() -> None:
     assert cache.size_bytes == 3 * ENTRY_OVERHEAD_BYTES
 
 
-def test_one_that_is_too_large_is_kept_alone() -> None:
+def test_an_oversized_index_is_cached_alone() -> None:
     cache = IndexCache(2 * ENTRY_OVERHEAD_BYTES)
     small: Any = Log()
     large: Any = Log()

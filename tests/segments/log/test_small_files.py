@@ -1,4 +1,4 @@
-"""Small files: whole or not there."""
+"""Small files are written atomically."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ class PiecemealFiles(OsFiles):
 
 
 @given(st.binary(max_size=200))
-def test_what_is_wrapped_comes_back(payload: bytes) -> None:
+def test_a_wrapped_payload_round_trips(payload: bytes) -> None:
     assert unwrap(KIND, 1, wrap(KIND, 1, payload)) == payload
 
 
 @given(st.binary(max_size=60), st.data())
-def test_whatever_is_changed_or_cut_is_noticed(payload: bytes, data: st.DataObject) -> None:
+def test_corruption_and_truncation_are_detected(payload: bytes, data: st.DataObject) -> None:
     whole = wrap(KIND, 1, payload)
     at = data.draw(st.integers(0, len(whole) - 1))
     changed = bytearray(whole)
@@ -43,7 +43,7 @@ def test_whatever_is_changed_or_cut_is_noticed(payload: bytes, data: st.DataObje
     assert unwrap(KIND, 1, whole + b"x") is None
 
 
-def test_another_kind_or_version_is_not_ours() -> None:
+def test_another_kind_or_version_is_rejected() -> None:
     assert unwrap(b"else", 1, wrap(KIND, 1, b"x")) is None
     assert unwrap(KIND, 2, wrap(KIND, 1, b"x")) is None
 
@@ -68,7 +68,7 @@ def test_reading_ends_where_the_file_does(tmp_path: Path) -> None:
     files.close(fd)
 
 
-def test_a_disk_without_room_leaves_the_old_file(tmp_path: Path) -> None:
+def test_a_full_disk_leaves_the_old_file(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     path = str(tmp_path / "small")
     write_whole(disk, path, b"old")
@@ -91,7 +91,7 @@ def test_a_write_that_makes_no_progress_is_an_error(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_after_a_crash_the_old_file_is_there_or_the_new(tmp_path: Path, seed: int) -> None:
+def test_a_crash_leaves_the_old_file_or_the_new_one(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     path = str(tmp_path / "small")
     write_whole(disk, path, wrap(KIND, 1, b"old" * 500))

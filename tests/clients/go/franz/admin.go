@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// adminCalls are kadm's, and for what that hasn't kmsg's.
+// adminCalls use kadm, or kmsg where kadm has no such call.
 type adminCalls struct {
 	kafka               *kgo.Client
 	admin               *kadm.Client
@@ -244,7 +244,7 @@ func (a *adminCalls) describeProducers() {
 	scenarios.Require(len(found.SortedProducers()) > 0, "the producers of the partition")
 }
 
-// describeACLs is content with what Kafka answers without an authorizer.
+// describeACLs accepts the response that Kafka gives without an authorizer.
 func (a *adminCalls) describeACLs() {
 	all := kadm.NewACLs().AnyResource().Allow().AllowHosts().Deny().DenyHosts().Operations()
 	found, err := a.admin.DescribeACLs(patience(), all)

@@ -32,7 +32,7 @@ func newClient(bootstrap string) scenarios.Client {
 	return &client{seeds, kafka, kadm.NewClient(kafka)}
 }
 
-// patience is a context that ends when what begins now must have happened.
+// patience returns a context with the timeout for one operation.
 func patience() context.Context {
 	ending, cancel := context.WithTimeout(context.Background(), scenarios.Patience)
 	time.AfterFunc(scenarios.Patience, cancel)
@@ -138,7 +138,7 @@ func (c *client) Read(topic string, start int64, count int) []scenarios.Record {
 func (c *client) OffsetForTime(topic string, at time.Time) int64 {
 	found := scenarios.Got(c.admin.ListOffsetsAfterMilli(patience(), at.UnixMilli(), topic))
 	scenarios.Must(found.Error())
-	// kadm gives the end where no record is so late, with the timestamp -1
+	// if no record is that late, kadm returns the end offset with timestamp -1
 	if offset, _ := found.Lookup(topic, 0); offset.Timestamp >= 0 {
 		return offset.Offset
 	}

@@ -160,7 +160,7 @@ func (a *adminCalls) describeLogDirs() {
 	panic(scenarios.Missing("the log of the topic"))
 }
 
-// listAcls is content with what Kafka answers without an authorizer.
+// listAcls accepts the response that Kafka gives without an authorizer.
 func (a *adminCalls) listAcls() {
 	anything := sarama.AclFilter{
 		ResourceType:              sarama.AclResourceAny,

@@ -108,7 +108,7 @@ func (m *member) Cleanup(session sarama.ConsumerGroupSession) error {
 	return nil
 }
 
-// ConsumeClaim commits whenever it has read all that came, before it hands out the last of it.
+// ConsumeClaim commits whenever it has caught up, before it delivers the last record.
 func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for message := range claim.Messages() {
 		session.MarkMessage(message, "")

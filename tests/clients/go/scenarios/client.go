@@ -1,4 +1,4 @@
-// Package scenarios has what an application does with Kafka, over any client: the features, names and statuses of
+// Package scenarios runs typical uses of Kafka with any client. It has the features, names and exit statuses of
 // compat/scenarios.py.
 package scenarios
 
@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Patience bounds everything that is waited for.
+// Patience is the timeout for every wait.
 const Patience = 30 * time.Second
 
 // Turn is how long a member waits for records.
@@ -24,26 +24,26 @@ type Record struct {
 
 // Member is a consumer in a group.
 type Member interface {
-	// Poll gives what has come, after at most one Turn.
+	// Poll returns the new records, after at most one Turn.
 	Poll() []Record
-	// Commit commits the position after the last record that was polled, unless a rebalance is in its way.
+	// Commit commits the position after the last polled record, unless a rebalance prevents it.
 	Commit()
-	// Close leaves the group (a static member only goes away).
+	// Close leaves the group (a static member just disconnects).
 	Close()
-	// Partitions tells what the member has and had.
+	// Partitions returns the member's current and revoked partitions.
 	Partitions() *Partitions
 }
 
-// Call is an admin call that panics when it doesn't do what it should.
+// Call is an admin call that panics if its result is wrong.
 type Call struct {
 	Name string
 	Make func()
 }
 
-// Client is what the scenarios ask of a client. All of it panics where it fails.
+// Client is the interface that the scenarios use. Every method panics on failure.
 type Client interface {
 	CreateTopic(topic string, partitions int)
-	// Produce sends all with acks=all and waits for the answers; timestamps a second apart, unless the first is zero.
+	// Produce sends with acks=all and waits. Timestamps are a second apart, unless the first is zero.
 	Produce(topic string, partition int, values []string, codec string, first time.Time)
 	// NewMember reads from the earliest offset and doesn't commit on its own while it runs.
 	NewMember(group, topic, instance string, isCooperative bool) Member
@@ -51,20 +51,20 @@ type Client interface {
 	Read(topic string, start int64, count int) []Record
 	// OffsetForTime is the first offset of partition 0 at or after the time; -1 when there is none.
 	OffsetForTime(topic string, at time.Time) int64
-	// Lag is the end offset of partition 0 less what the group has committed, by admin calls.
+	// Lag is the end offset of partition 0 minus the group's committed offset, from admin calls.
 	Lag(group, topic string) int64
 	// AdminCalls are to be made in this order; the topic has one partition with records, the group a committed offset
 	// and no members.
 	AdminCalls(topic, group string) []Call
 }
 
-// Missing is the panic of what the broker didn't do.
+// Missing is the panic value when the broker lacks something.
 type Missing string
 
-// NotInClient is the panic of what the client hasn't.
+// NotInClient is the panic value when the client lacks the feature.
 type NotInClient string
 
-// Require panics with Missing, unless it holds.
+// Require panics with Missing unless the condition holds.
 func Require(holds bool, format string, values ...any) {
 	if !holds {
 		panic(Missing(fmt.Sprintf(format, values...)))
@@ -78,7 +78,7 @@ func Must(err error) {
 	}
 }
 
-// Got panics with the error, if there is one, and else is the value.
+// Got returns the value, or panics if there is an error.
 func Got[T any](value T, err error) T {
 	Must(err)
 	return value
@@ -91,7 +91,7 @@ func NewName(prefix string) string {
 	return prefix + "-" + hex.EncodeToString(random)
 }
 
-// Partitions are those of one topic that a member has now, and those that were ever taken from it.
+// Partitions holds a member's current partitions of one topic, and all that were ever revoked.
 type Partitions struct {
 	mutex      sync.Mutex
 	owned      map[int32]bool
@@ -99,7 +99,7 @@ type Partitions struct {
 	rebalances int
 }
 
-// Gains is to be called when the client tells of partitions that it got.
+// Gains must be called when partitions are assigned.
 func (p *Partitions) Gains(partitions []int32) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
@@ -112,7 +112,7 @@ func (p *Partitions) Gains(partitions []int32) {
 	p.rebalances++
 }
 
-// Loses is to be called when the client tells of partitions that were taken from it.
+// Loses must be called when partitions are revoked.
 func (p *Partitions) Loses(partitions []int32) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
@@ -122,7 +122,7 @@ func (p *Partitions) Loses(partitions []int32) {
 	}
 }
 
-// Owned are the partitions now.
+// Owned returns the current partitions.
 func (p *Partitions) Owned() []int32 {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()

@@ -14,14 +14,14 @@ const (
 	records         = 200
 	phaseRecords    = 120
 	groupPartitions = 6
-	// Times that a group of 1, 3 and then 2 members may rebalance; each may bring what wasn't committed again.
+	// How often a group of 1, 3 and then 2 members may rebalance, and so redeliver uncommitted records.
 	maxRebalances = 6
 )
 
 // From subscribing to a group's first record.
 const firstRecord = 2 * time.Second
 
-// Groups that may be tried for that: what takes long on a machine that is busy with others doesn't three times.
+// How many groups may try. A busy machine can slow down one attempt, but rarely all three.
 const firstRecordTries = 3
 
 const (
@@ -75,7 +75,7 @@ func Run(newClient func(bootstrap string) Client) {
 	}
 }
 
-// readNumbers reads a topic that others have made: partition 0 must hold the numbers from 0 on, each at its own offset.
+// readNumbers reads an existing topic. Partition 0 must hold the numbers from 0 up, each at the offset that equals it.
 func readNumbers(client Client, topic string, count int) {
 	found := client.Read(topic, 0, count)
 	for i := range count {
@@ -226,7 +226,7 @@ func times(client Client) {
 	}
 }
 
-// commits has the group commit in partition 0, and end.
+// commits makes the group commit in partition 0, then close.
 func (p *party) commits(count int) {
 	p.joins("", false)
 	p.sends(count)

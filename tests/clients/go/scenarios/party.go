@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// party is the members of one group, polled in turns, and all that they have read.
+// party holds the members of one group, polled in turn, and the records that they have read.
 type party struct {
 	client       Client
 	topic, group string
@@ -45,7 +45,7 @@ func (p *party) turn() {
 	}
 }
 
-// until turns until the condition holds.
+// until polls until the condition holds.
 func (p *party) until(holds func() bool, what string) {
 	deadline := time.Now().Add(Patience)
 	for !holds() {

@@ -17,9 +17,9 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** What the scenarios ask of the Java client. */
+/** The Java client, as the scenarios use it. */
 final class Client implements AutoCloseable {
-    /** Bound on everything that is waited for. */
+    /** The timeout for every wait. */
     static final Duration PATIENCE = Duration.ofSeconds(30);
 
     final AdminClient admin;

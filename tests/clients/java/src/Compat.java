@@ -8,9 +8,9 @@ import java.util.TreeSet;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 
 /**
- * What an application does with Kafka, by a Java client of any version; the scenarios, names and statuses of
- * {@code compat/scenarios.py}: 0 for a pass, 1 for what is missing in the broker, 3 for what the client hasn't, with a
- * line that says what.
+ * Typical uses of Kafka, for any version of the Java client. It has the scenarios, names and exit statuses of
+ * {@code compat/scenarios.py}: 0 for a pass, 1 if the broker lacks something, 3 if the client lacks the feature.
+ * A line of output gives the details.
  */
 public final class Compat {
     private static final int RECORDS = 200;
@@ -18,9 +18,9 @@ public final class Compat {
     private static final int GROUP_PARTITIONS = 6;
     /** From subscribing to a group's first record. */
     private static final long FIRST_RECORD_MS = 2000;
-    /** Groups that may be tried for that: what takes long on a machine that is busy with others doesn't three times. */
+    /** How many groups may try. A busy machine can slow down one attempt, but rarely all three. */
     private static final int FIRST_RECORD_TRIES = 3;
-    /** Times that a group of 1, 3 and then 2 members may rebalance; each may bring what wasn't committed again. */
+    /** How often a group of 1, 3 and then 2 members may rebalance, and so redeliver uncommitted records. */
     private static final int MAX_REBALANCES = 6;
     /** The records with timestamps start an hour ago, well within any limit. */
     private static final long FIRST_TIMESTAMP = System.currentTimeMillis() - 3_600_000;
@@ -73,7 +73,7 @@ public final class Compat {
         System.exit(0);
     }
 
-    /** Read a topic that others have made: partition 0 must hold the numbers from 0 on, each at its own offset. */
+    /** Read an existing topic. Partition 0 must hold the numbers from 0 up, each at the offset that equals it. */
     private static void readNumbers(Client client, String topic, int count) {
         List<ConsumerRecord<String, String>> found = client.read(topic, 0, count);
         for (int i = 0; i < count; i++) {
@@ -207,7 +207,7 @@ public final class Compat {
         }
     }
 
-    /** Have the party's group commit in partition 0, and end. */
+    /** Make the group commit in partition 0, then close. */
     private static void withCommittedOffset(Party party, int count) throws Exception {
         party.joins();
         party.sends(count);

@@ -13,10 +13,10 @@ import org.apache.kafka.clients.consumer.RangeAssignor;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 
-/** A consumer in a group; {@code owned} are its partitions now, {@code lost} those that were ever taken from it. */
+/** A consumer in a group. {@code owned} has its current partitions, and {@code lost} all that were ever revoked. */
 final class Member implements ConsumerRebalanceListener {
     private static final Duration POLL = Duration.ofMillis(100);
-    /** A name, since old clients haven't the class. */
+    /** Given by name, because old clients don't have the class. */
     private static final String COOPERATIVE = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
 
     final Set<Integer> owned = new TreeSet<>();
@@ -57,11 +57,11 @@ final class Member implements ConsumerRebalanceListener {
         try {
             consumer.commitSync(Client.PATIENCE);
         } catch (CommitFailedException | RebalanceInProgressException error) {
-            // A rebalance that the member learns of by its commit: what isn't committed comes again.
+            // The commit ran into a rebalance, so uncommitted records will be redelivered.
         }
     }
 
-    /** Leave the group; a static member only goes away. */
+    /** Leave the group. A static member just disconnects. */
     void close() {
         consumer.close();
     }

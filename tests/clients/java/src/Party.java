@@ -5,7 +5,7 @@ import java.util.Map;
 import java.util.function.BooleanSupplier;
 import java.util.stream.IntStream;
 
-/** The members of one group, polled in turns, and all that they have read. */
+/** The members of one group, polled in turn, and the records that they have read. */
 final class Party {
     final Client client;
     final String topic = Client.newName("topic");
@@ -46,7 +46,7 @@ final class Party {
         }
     }
 
-    /** Turn until the condition holds; Missing with what it was when it takes too long. */
+    /** Poll until the condition holds. Throws Missing on timeout. */
     void until(BooleanSupplier condition, String what) {
         long deadline = System.nanoTime() + Client.PATIENCE.toNanos();
         while (!condition.getAsBoolean()) {

@@ -17,7 +17,7 @@ import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.SecurityDisabledException;
 
-/** The admin calls of 2.1 in the order to be made, each failing when it didn't do what it should. */
+/** The admin calls of 2.1, in order. Each fails if its result is wrong. */
 final class AdminCalls {
     private final Client client;
     private final AdminClient admin;

@@ -25,9 +25,9 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.SecurityDisabledException;
 import org.apache.kafka.common.quota.ClientQuotaFilter;
 
-/** The admin calls in the order to be made, each failing when it didn't do what it should. */
+/** The admin calls, in order. Each fails if its result is wrong. */
 final class AdminCalls {
-    /** For a limit of a broker's, without an effect on what other programs do there. */
+    /** A value for a broker limit that doesn't affect the other programs. */
     private static final String HUGE = String.valueOf(1L << 50);
 
     private final Client client;
