@@ -1,4 +1,4 @@
-"""Groups are measured whole, leave nothing behind, and what members are refused isn't taken for a figure."""
+"""The group benchmarks produce every figure, clean up, and fail if the broker refuses members."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from benchmarks.target import own_broker
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
 
-def test_small_storms_and_quiet_groups_are_measured_and_gone_afterwards() -> None:
+def test_small_storms_and_quiet_groups_are_measured_and_cleaned_up() -> None:
     with own_broker({}) as target:
         for measure in (storm, quiet_groups):
             figure = measure(target, 0.002)

@@ -1,4 +1,4 @@
-"""Every figure can be measured, in small."""
+"""Every figure can be measured at a small scale."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FEW = (
 
 
 @pytest.mark.parametrize("only", [FEW, pytest.param("", marks=pytest.mark.soak)], ids=["few", "all"])
-def test_a_small_run_measures_each_figure_of_a_broker_of_its_own(tmp_path: Path, only: str) -> None:
+def test_a_small_run_measures_each_figure_on_its_own_broker(tmp_path: Path, only: str) -> None:
     out = tmp_path / "figures.json"
     command = [sys.executable, "-m", "benchmarks", "--scale", "0.02", "--runs", "1", "--json", str(out), "--only", only]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=280, check=False)

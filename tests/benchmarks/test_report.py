@@ -8,12 +8,12 @@ from pathlib import Path
 from benchmarks.report import number, row, summarise, write_json
 
 
-def test_a_summary_has_median_least_and_most_of_what_was_measured() -> None:
+def test_a_summary_has_the_median_minimum_and_maximum() -> None:
     runs = [{"p50_us": value, "broker_cpu_s_per_gb": None} for value in (3.0, 1.0, 8.0)]
     assert summarise(runs) == {"p50_us": [3.0, 1.0, 8.0]}
 
 
-def test_numbers_have_three_digits_that_count() -> None:
+def test_numbers_have_three_significant_digits() -> None:
     assert [number(value) for value in (0.12345, 12.345, 123.45, 123456.7)] == ["0.123", "12.3", "123", "123,457"]
 
 

@@ -1,4 +1,4 @@
-"""While each node in turn is restarted, records and commits go on, and none is lost."""
+"""During a rolling restart, producing and committing continue, and nothing is lost."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from benchmarks.restarts import rolling_restart
 
 LONGEST_MS = 10_000
-"""Far above what it takes: the machine may be busy."""
+"""Far above the usual pause, because the machine may be busy."""
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""The gap round a rollover is the longest one near it, whatever comes far from it or out of order."""
+"""A rollover's gap is the longest pause near it. Distant pauses and the order of the input don't matter."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The soak notices what it is meant to notice."""
+"""The soak run detects resource growth and logged errors."""
 
 from __future__ import annotations
 

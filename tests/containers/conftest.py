@@ -53,7 +53,7 @@ def engine() -> Iterator[docker.DockerClient]:
 
 @pytest.fixture(scope="session")
 def base_image(engine: docker.DockerClient) -> str:
-    """The name of the image that the Dockerfile begins with. It is here, or can be pulled."""
+    """The name of the Dockerfile's base image, which is available locally or can be pulled."""
     (name,) = re.findall(r"^ARG PYTHON_IMAGE=(\S+)$", (SOURCES / "Dockerfile").read_text(), re.MULTILINE)
     try:
         engine.images.get(name)
@@ -75,7 +75,7 @@ def image(engine: docker.DockerClient, base_image: str) -> str:
 
 @pytest.fixture(scope="session")
 def earlier_image(engine: docker.DockerClient, base_image: str) -> str:
-    """The image of the last release. Without one: that of this clone's oldest commit that has the Compose file."""
+    """The image of the last release, or else of this clone's oldest commit that has the Compose file."""
     if shutil.which("git") is None or not (SOURCES / ".git").exists():
         pytest.skip("needs a Git clone")
 

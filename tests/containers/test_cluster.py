@@ -1,6 +1,6 @@
 """One cluster in containers grows and suffers faults under load, while Prometheus watches.
 
-`CheckedTraffic` fails a test if a record is lost, doubled or misplaced, or if its consumer group gets stuck.
+`CheckedTraffic` fails a test if a record is lost, duplicated or misplaced, or if its consumer group gets stuck.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def segment_holders(cluster: ContainerCluster, topic: str) -> set[int]:
     return set(json.loads(state)["segment_leaders"].values())
 
 
-def test_a_group_with_members_on_the_host_and_in_a_container_reads_all_over_rollovers(
+def test_a_group_with_members_on_the_host_and_in_a_container_reads_everything_across_rollovers(
     cluster: ContainerCluster, prometheus: Container, image: str, engine: docker.DockerClient
 ) -> None:
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})

@@ -1,4 +1,4 @@
-"""Three nodes in containers, of which one port is published. Docker picks its number, and no node knows it."""
+"""Three nodes in containers, with only one published port. Docker picks its number, and no node knows it."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def test_a_new_container_adopts_the_ids_and_records_of_its_volume_and_refuses_ot
     assert (received.record.value, cluster.cluster_id, list(cluster.brokers)) == (b"hello", CLUSTER_ID, [7])
 
 
-def test_clients_on_the_host_and_in_two_networks_each_get_an_address_that_they_reach(
+def test_clients_on_the_host_and_in_two_networks_each_get_a_reachable_address(
     image: str, engine: docker.DockerClient
 ) -> None:
     with (
@@ -134,7 +134,7 @@ def test_the_image_is_small_and_runs_without_privileges(
     assert built.attrs["Config"]["User"] == "10001:10001"
 
 
-def test_the_test_on_the_page_about_tests_passes(image: str, tmp_path: Path) -> None:
+def test_the_example_in_the_testing_docs_passes(image: str, tmp_path: Path) -> None:
     (snippet,) = re.findall(r"```python\n(# test_container.py\n.*?)```", PAGE.read_text(), re.DOTALL)
     (tmp_path / "test_container.py").write_text(snippet)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)]
@@ -142,8 +142,8 @@ def test_the_test_on_the_page_about_tests_passes(image: str, tmp_path: Path) -> 
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_commands_on_the_page_about_containers_work(image: str, volume: str, engine: docker.DockerClient) -> None:
-    """With a free name and port. The fixture has built the image."""
+def test_the_commands_in_the_container_docs_work(image: str, volume: str, engine: docker.DockerClient) -> None:
+    """Uses a free name and port. The fixture has built the image."""
     page = (re.sub(r"(?<=[ecv] )walrus\b", volume, snippet) for snippet in snippets("docs/containers.md"))
     (_build, start), use, *_ = map(commands, page)
     subprocess.run(start.replace("9092:9092", ":9092"), shell=True, check=True)

@@ -16,7 +16,7 @@ BUSY_CEILING_MB = 128
 
 
 def memory_mb(node: WalrusMQContainer, field: str = "VmHWM") -> float:
-    """The broker's resident memory: by default, the most that it has ever had."""
+    """The broker's resident memory: by default, its peak."""
     return int(node.exec(["grep", field, "/proc/1/status"]).output.split()[1]) * 1024 / 1e6
 
 

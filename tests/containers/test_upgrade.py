@@ -29,7 +29,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load_and_then_survives_a_full_
             for node in cluster.nodes:
                 replace(node, image)
                 cluster.wait_for_all()
-                traffic.wait_for_progress(100)  # segments go round old and new nodes
+                traffic.wait_for_progress(100)  # segments rotate across old and new nodes
         containers = [node.get_wrapped_container() for node in cluster.nodes]
         list(threads.map(Container.stop, containers))
         for container in reversed(containers):  # so they also change their addresses

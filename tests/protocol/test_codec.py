@@ -1,4 +1,4 @@
-"""The compiled codecs, held to Kafka's own bytes and to plain construct."""
+"""The compiled codecs, checked against Kafka's own bytes and against plain construct."""
 
 import json
 import struct
@@ -72,7 +72,7 @@ class Point:
 
 @message(api_key=None, kind="data", versions="0-1", flexible="1+")
 class EveryType:
-    """What no message of Kafka's here has, but commands of the metadata log may."""
+    """Types that no Kafka message here uses, but that metadata commands may."""
 
     weight: float = field(Float64, "0+")
     blob: bytes = field(Bytes, "0+")
@@ -101,7 +101,7 @@ blobs = st.binary(max_size=12) | st.binary(min_size=120, max_size=140)
 
 
 def values(construct: Any) -> st.SearchStrategy[Any]:
-    """What a construct of a layout can carry."""
+    """A strategy for the values that a construct can encode."""
     match construct:
         case FormatField(fmtstr=">?"):
             return st.booleans()
@@ -133,7 +133,7 @@ def or_null(construct: Any, strategy: st.SearchStrategy[Any]) -> st.SearchStrate
 
 
 def messages(construct: StructAdapter) -> st.SearchStrategy[Any]:
-    """Messages that hold something only in the fields that the version has."""
+    """Messages that only set the fields that the version has."""
     fields = {}
     for member in construct.subcon.subcons:
         if isinstance(member.subcon, TaggedFields):
@@ -180,13 +180,13 @@ def assert_same_answer(tried: Codec[Any], data: bytes) -> None:
         (tried.decode, memoryview(data)),
         (lambda data: result(tried.decode_in_steps(data)), data),
     ):
-        # Values that aren't equal to themselves (NaN) are the same if they show the same.
+        # NaN isn't equal to itself, so fall back to comparing the reprs.
         actual = outcome(decode, buffer)
         assert actual == expected or comparable(actual) == comparable(expected)
 
 
 def result(steps: Generator[None, None, T]) -> T:
-    """What a generator returns in the end."""
+    """Exhaust a generator and return its result."""
     while True:
         try:
             next(steps)
@@ -217,7 +217,7 @@ def test_kafkas_own_bytes_are_read_and_written_by_compiled_code_and_by_construct
 
 @given(coded_messages())
 @settings(max_examples=400, deadline=None)
-def test_what_is_written_is_read_again_and_construct_writes_the_same(coded: tuple[Codec[Any], Any]) -> None:
+def test_messages_round_trip_and_construct_writes_the_same_bytes(coded: tuple[Codec[Any], Any]) -> None:
     tried, value = coded
     data = tried.encode(value)
     assert data == build(tried.layout, value) == encoded_in_steps(tried, value)
@@ -249,7 +249,7 @@ def test_compiled_code_and_construct_give_the_same_answer_to_any_bytes(tried: Co
 
 
 @pytest.mark.parametrize("tried", ALL_CODECS, ids=lambda tried: tried.label)
-def test_each_version_of_each_message_compiles_and_holds_its_defaults(tried: Codec[Any]) -> None:
+def test_each_version_of_each_message_compiles_and_round_trips_its_defaults(tried: Codec[Any]) -> None:
     data = tried.encode(tried.cls())
     assert tried.decode(data) == (tried.cls(), len(data))
     assert data == build(tried.layout, tried.cls())
@@ -279,7 +279,7 @@ def test_hostile_bytes_are_refused_at_once(cls: type, version: int, data: str) -
     assert_same_answer(tried, bytes.fromhex(data))
 
 
-def test_a_request_of_more_elements_than_any_client_sends_is_refused() -> None:
+def test_a_request_with_too_many_elements_is_refused() -> None:
     tried = codec(MetadataRequest, 0)
     most, too_many = (
         struct.pack(">i", count) + b"\0\0" * count for count in (MAX_REQUEST_ELEMENTS, MAX_REQUEST_ELEMENTS + 1)
@@ -289,7 +289,7 @@ def test_a_request_of_more_elements_than_any_client_sends_is_refused() -> None:
     assert_same_answer(tried, too_many)
 
 
-def test_a_message_is_read_and_written_in_one_go_only_if_it_is_as_short_as_was_asked() -> None:
+def test_a_message_over_the_element_budget_must_be_coded_in_steps() -> None:
     topics = [MetadataRequestTopic(name=str(number)) for number in range(1000)]
     tried, long = codec(MetadataRequest, 13), MetadataRequest(topics=topics)
     data, parts = tried.encode(long), [b"before"]
@@ -313,13 +313,13 @@ def test_tagged_fields_count_as_elements_of_a_request() -> None:
     assert_same_answer(tried, b"\1\0\0\0" + too_many)
 
 
-def test_what_is_no_request_may_be_of_any_size() -> None:
+def test_only_requests_have_an_element_limit() -> None:
     many = EveryType(counts=[1] * (MAX_REQUEST_ELEMENTS + 1))
     for version in (0, 1):
         assert codec(EveryType, version).decode(codec(EveryType, version).encode(many))[0] == many
 
 
-def test_tagged_fields_may_come_in_any_order_and_the_last_of_two_counts_as_in_kafka() -> None:
+def test_tagged_fields_may_come_in_any_order_and_the_last_duplicate_wins_as_in_kafka() -> None:
     tried = codec(EveryType, 1)
     whole = tried.encode(EveryType())
     assert whole[-1:] == b"\0", "no tagged field is written for its default"
@@ -367,7 +367,7 @@ class OpenFile:
     def unpin(self) -> None: ...
 
 
-def test_records_go_out_as_they_are_between_parts_of_joined_bytes() -> None:
+def test_records_are_output_as_separate_parts_without_copying() -> None:
     region = FileRegion(OpenFile(), 100, 50)
     view = memoryview(b"abc")
     partitions = [PartitionData(records=region), PartitionData(records=None), PartitionData(records=view)]
@@ -387,7 +387,7 @@ def test_records_go_out_as_they_are_between_parts_of_joined_bytes() -> None:
         assert parts[4] is view
 
 
-def test_a_message_that_cannot_be_written_leaves_the_parts_as_they_were() -> None:
+def test_a_failed_encode_leaves_the_parts_unchanged() -> None:
     bad = PartitionData(partition_index=2**31)
     response = FetchResponse(responses=[FetchableTopicResponse(partitions=[PartitionData(records=b"abc"), bad])])
     parts: list[Any] = [b"header"]
@@ -409,7 +409,9 @@ def test_a_message_that_cannot_be_written_leaves_the_parts_as_they_were() -> Non
         (13, ProduceRequest(topic_data=[TopicProduceData(topic_id=b"short")]), ValueOutOfRange, "topic_id"),
     ],
 )
-def test_a_value_that_does_not_fit_is_named(version: int, value: Any, error: type[Exception], names: str) -> None:
+def test_the_error_for_an_out_of_range_value_names_the_field(
+    version: int, value: Any, error: type[Exception], names: str
+) -> None:
     for encode in (
         codec(ProduceRequest, version).encode,
         lambda value: build(codec(ProduceRequest, version).layout, value),
@@ -432,7 +434,7 @@ def test_a_field_that_the_version_lacks_is_dropped_if_ignorable_and_refused_othe
     codec(ProduceResponse, 9).encode(ProduceResponse(responses=[TopicProduceResponse(partition_responses=[again])]))
 
 
-def test_a_nullable_struct_is_there_or_not() -> None:
+def test_a_nullable_struct_round_trips_when_present_and_when_null() -> None:
     tried = codec(DescribeTopicPartitionsRequest, 0)
     for cursor, data in ((None, "01000007d0ff00"), (Cursor(topic_name="t"), "01000007d0010274000000000000")):
         request = DescribeTopicPartitionsRequest(cursor=cursor)
@@ -448,9 +450,7 @@ def test_a_nullable_struct_is_there_or_not() -> None:
         (ApiVersionsRequest, 3, "8100828080006100", ApiVersionsRequest(client_software_version="a")),
     ],
 )
-def test_a_length_of_more_bytes_than_it_needs_is_read_as_kafka_reads_it(
-    cls: type, version: int, data: str, value: Any
-) -> None:
+def test_an_overlong_length_encoding_is_accepted_as_in_kafka(cls: type, version: int, data: str, value: Any) -> None:
     tried: Codec[Any] = codec(cls, version)
     assert tried.decode(bytes.fromhex(data))[0] == value
     assert_same_answer(tried, bytes.fromhex(data))
@@ -469,7 +469,7 @@ def test_lengths_of_several_bytes_are_read_and_written() -> None:
     assert codec(CreateTopicsRequest, 7).decode(data) == (many, len(data))
 
 
-def test_a_codec_compiles_each_way_when_it_is_looked_up() -> None:
+def test_a_codec_compiles_each_direction_on_first_use() -> None:
     fresh: Codec[ApiVersionsResponse] = Codec(ApiVersionsResponse, 3)
     assert "decode" not in vars(fresh)
     decode = fresh.decode
@@ -478,7 +478,7 @@ def test_a_codec_compiles_each_way_when_it_is_looked_up() -> None:
     assert decode(fresh.encode(ApiVersionsResponse(error_code=35)))[0].error_code == 35
 
 
-def test_there_is_one_codec_for_a_message_in_a_version() -> None:
+def test_codecs_are_cached_by_message_and_version() -> None:
     assert codec(ProduceRequest, 9) is codec(ProduceRequest, 9)
     assert codec(ProduceRequest, 9) is not codec(ProduceRequest, 10)
 

@@ -19,14 +19,14 @@ def test_source_is_indented_by_blocks_and_runs_with_its_constants() -> None:
     assert (answer(True), answer(False)) == (("a", "tuple"), None)
 
 
-def test_an_object_has_one_name_and_two_objects_have_two() -> None:
+def test_each_object_gets_one_unique_name() -> None:
     source, first, second = Source(), object(), object()
     assert source.constant("x", first) == source.constant("x", first)
     assert source.constant("x", first) != source.constant("x", second)
     assert source.fresh("m") != source.fresh("m")
 
 
-def test_structs_are_made_once_for_a_format() -> None:
+def test_structs_are_cached_by_format() -> None:
     source = Source()
     name = source.struct_method("pack", "h?")
     assert source.struct_method("pack", "h?") == name
@@ -41,7 +41,7 @@ def test_a_run_gathers_formats_and_is_empty_once_taken() -> None:
     assert run.take() == ("", [])
 
 
-def test_the_least_size_of_a_construct_is_known() -> None:
+def test_the_minimum_size_of_a_construct_is_known() -> None:
     assert [least_bytes(each) for each in (Int16, Int64, String, Uuid, Array(Int16), Uvarint)] == [2, 8, 2, 16, 4, 1]
     assert least_bytes(layout(ProduceRequest, 3)) == 2 + 2 + 4 + 4
     assert least_bytes(layout(ProduceRequest, 9)) == 1 + 2 + 4 + 1 + 1

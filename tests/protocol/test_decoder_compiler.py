@@ -19,7 +19,7 @@ def test_adjacent_fields_of_fixed_width_are_read_by_one_call_with_the_length_tha
 
 
 @pytest.mark.parametrize(("version", "count"), [(4, b"\x7f\xff\xff\xff"), (9, b"\xff\xff\xff\xff\x07")])
-def test_a_count_that_cannot_be_allocates_nothing(version: int, count: bytes) -> None:
+def test_an_impossible_count_allocates_nothing(version: int, count: bytes) -> None:
     decode = compile_decoder(layout(MetadataRequest, version), "test")
     tracemalloc.start()
     with pytest.raises(MalformedMessage, match=r"topics: length \d+, but 100 bytes are left"):
@@ -40,6 +40,6 @@ def test_an_error_names_the_message_and_the_field() -> None:
         decode(b"\3\xff\xff")
 
 
-def test_a_construct_that_kafka_has_no_use_for_is_refused_when_compiled() -> None:
+def test_an_unsupported_construct_is_refused_at_compile_time() -> None:
     with pytest.raises(TypeError, match="can't generate a decoder"):
         compile_decoder(StructAdapter(ResponseHeader, Struct("correlation_id" / Construct())), "test")

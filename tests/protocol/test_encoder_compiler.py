@@ -28,7 +28,7 @@ def test_a_message_without_records_is_one_part_and_an_empty_one_none() -> None:
     assert len(parts) == 1
 
 
-def test_an_error_has_the_path_that_construct_knows() -> None:
+def test_an_error_includes_the_field_path() -> None:
     bad = ProduceResponse(
         responses=[TopicProduceResponse(partition_responses=[PartitionProduceResponse(error_code=-(2**15) - 1)])]
     )
@@ -36,6 +36,6 @@ def test_an_error_has_the_path_that_construct_knows() -> None:
         compile_encoder(layout(ProduceResponse, 9), "test")(bad, [])
 
 
-def test_a_construct_that_kafka_has_no_use_for_is_refused_when_compiled() -> None:
+def test_an_unsupported_construct_is_refused_at_compile_time() -> None:
     with pytest.raises(TypeError, match="can't generate an encoder"):
         compile_encoder(StructAdapter(ResponseHeader, Struct("correlation_id" / Construct())), "test")

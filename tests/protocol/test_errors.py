@@ -13,7 +13,7 @@ def test_every_error_code_of_kafka_has_its_number_and_says_whether_to_retry() ->
     assert {(code.name, code.value, code.is_retriable) for code in ErrorCode} == expected
 
 
-def test_each_exception_stands_for_a_code_of_its_own() -> None:
+def test_each_exception_has_its_own_error_code() -> None:
     classes = [value for value in vars(errors).values() if isinstance(value, type) and issubclass(value, KafkaError)]
     codes = [cls.code for cls in classes]
     assert len(set(codes)) == len(codes)
@@ -25,6 +25,6 @@ def test_each_exception_stands_for_a_code_of_its_own() -> None:
         }
 
 
-def test_an_error_without_a_code_of_its_own_is_the_unknown_one() -> None:
+def test_the_base_error_has_the_unknown_server_error_code() -> None:
     assert KafkaError("why").code is ErrorCode.UNKNOWN_SERVER_ERROR
     assert str(KafkaError("why")) == "why"

@@ -20,7 +20,7 @@ from walrusmq.protocol.primitives import (
 )
 
 
-def test_the_fields_of_a_version_stand_in_columns_nested_ones_indented() -> None:
+def test_fields_are_shown_in_columns_with_nested_ones_indented() -> None:
     assert field_table(ProduceRequest, 12).splitlines() == [
         "ProduceRequest version 12 (request, API key 0, flexible)",
         "field             type                            nullable  tag  default",

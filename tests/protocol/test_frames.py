@@ -57,7 +57,7 @@ def test_a_frame_above_the_limit_or_of_negative_size_is_refused(size: str) -> No
         (75, 0, 2, 1),
     ],
 )
-def test_flexible_versions_have_the_newer_headers_but_for_the_response_of_api_versions(
+def test_flexible_versions_have_the_newer_headers_except_the_api_versions_response(
     api_key: int, api_version: int, request_version: int, response_version: int
 ) -> None:
     assert request_header_version(api_key, api_version) == request_version
@@ -65,14 +65,14 @@ def test_flexible_versions_have_the_newer_headers_but_for_the_response_of_api_ve
 
 
 @pytest.mark.parametrize("client_id", [None, "", "cliént"])
-def test_a_request_header_is_read_whichever_its_version(client_id: str | None) -> None:
+def test_both_request_header_versions_are_decoded(client_id: str | None) -> None:
     for api_version, header_version in ((8, 1), (9, 2)):
         header = RequestHeader(api_key=0, api_version=api_version, correlation_id=7, client_id=client_id)
         data = codec(RequestHeader, header_version).encode(header)
         assert decode_request_header(b"#" + data + b"body", 1) == (header, 1 + len(data))
 
 
-def test_the_header_of_a_version_that_does_not_exist_can_be_read_to_answer_it() -> None:
+def test_the_header_is_decoded_even_for_an_unknown_api_version() -> None:
     header = RequestHeader(api_key=18, api_version=99, correlation_id=7, client_id="x")
     assert decode_request_header(codec(RequestHeader, 2).encode(header))[0] == header
 
@@ -106,7 +106,7 @@ class OpenFile:
     def unpin(self) -> None: ...
 
 
-def test_a_region_of_a_file_is_as_long_as_its_bytes() -> None:
+def test_a_file_region_has_a_length_and_a_repr() -> None:
     region = FileRegion(OpenFile(), position=4096, size=123)
     assert len(region) == 123
     assert repr(region) == "FileRegion(fd=9, position=4096, size=123)"

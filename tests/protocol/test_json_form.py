@@ -29,7 +29,7 @@ DOCUMENT: dict[str, Any] = {
 }
 
 
-def test_a_message_and_its_document_stand_for_each_other() -> None:
+def test_a_message_converts_to_json_and_back() -> None:
     assert to_json(layout(ProduceRequest, 13), REQUEST) == DOCUMENT
     assert from_json(layout(ProduceRequest, 13), DOCUMENT) == REQUEST
 
@@ -57,12 +57,12 @@ def test_a_field_may_have_another_name_in_kafkas_descriptions() -> None:
         ({"other": 1}, "ProduceRequest has no 'other'"),
     ],
 )
-def test_a_document_of_something_else_is_refused_with_the_place(change: dict[str, Any], message: str) -> None:
+def test_a_mismatched_document_is_refused_with_the_field_path(change: dict[str, Any], message: str) -> None:
     with pytest.raises(NotThatMessage, match=message):
         from_json(layout(ProduceRequest, 13), {**DOCUMENT, **change})
 
 
-def test_differences_have_the_path_of_their_place() -> None:
+def test_differences_include_their_field_paths() -> None:
     expected = {"a": [{"b": 1, "c": 2}, {"b": 1}], "d": True, "e": "x"}
     actual = {"a": [{"b": 2, "x": 0}], "d": 1, "e": "x" * 500}
     assert list(differences(expected, expected)) == []
@@ -76,7 +76,7 @@ def test_differences_have_the_path_of_their_place() -> None:
     ]
 
 
-def test_a_byte_belongs_to_a_field() -> None:
+def test_a_byte_position_maps_to_its_field() -> None:
     tried = layout(ProduceRequest, 13)
     data = build(tried, REQUEST)
     assert field_at(tried, data, 0) == "transactionalId"

@@ -19,7 +19,7 @@ def test_a_version_is_a_plain_construct_struct_of_its_fields() -> None:
     assert (container.transactional_id, container.acks, container.timeout_ms) == (None, 1, 1000)
 
 
-def test_a_field_is_absent_in_a_version_without_it_and_tagged_ones_stand_at_the_end() -> None:
+def test_a_field_is_absent_in_a_version_without_it_and_tagged_ones_come_last() -> None:
     assert Absent not in members(TopicProduceData, 5).values() or members(ProduceRequest, 3)["acks"] is not Absent
     assert members(FetchRequest, 4)["session_id"] is Absent
     assert list(members(FetchRequest, 12).values())[-1] is TaggedFields
@@ -45,7 +45,7 @@ def without_name(request: ProduceRequest) -> ProduceRequest:
     return ProduceRequest(acks=request.acks, topic_data=[TopicProduceData(partition_data=topic.partition_data)])
 
 
-def test_a_version_that_does_not_exist_is_named() -> None:
+def test_an_unknown_version_is_named_in_the_error() -> None:
     with pytest.raises(UnsupportedVersion, match="ProduceRequest has no version 2"):
         layout(ProduceRequest, 2)
 
@@ -58,7 +58,7 @@ def test_a_value_that_the_version_cannot_carry_is_refused_unless_it_may_be_dropp
     assert build(layout(FetchRequest, 4), FetchRequest(session_id=3)) == build(layout(FetchRequest, 4), FetchRequest())
 
 
-def test_an_error_says_where_it_is() -> None:
+def test_an_error_includes_the_field_path() -> None:
     request = ProduceRequest(
         topic_data=[TopicProduceData(name="t", partition_data=[PartitionProduceData(index=2**31)])]
     )
@@ -68,6 +68,6 @@ def test_an_error_says_where_it_is() -> None:
         parse(layout(ProduceRequest, 9), bytes.fromhex("000001000003e805"))
 
 
-def test_an_object_of_another_class_is_not_taken_for_the_message() -> None:
+def test_an_object_of_the_wrong_class_is_refused() -> None:
     with pytest.raises(ValueOutOfRange, match="FetchTopic instead of ProduceRequest"):
         build(layout(ProduceRequest, 9), FetchTopic())

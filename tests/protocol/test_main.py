@@ -36,7 +36,7 @@ def test_check_prints_each_mismatch_with_file_line_and_path(tmp_path: Path, caps
     assert lines[-1] == "1 passed, 1 failed"
 
 
-def test_check_says_what_it_has_no_declaration_for_and_fails_if_nothing_was_run(
+def test_check_reports_undeclared_messages_and_fails_if_nothing_was_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = written(tmp_path, "099-Unheard.jsonl", HEADER, HEADER)
@@ -49,7 +49,7 @@ def test_check_says_what_it_has_no_declaration_for_and_fails_if_nothing_was_run(
     assert main(["check", file, written(tmp_path, "ResponseHeader.jsonl", HEADER)]) == 0
 
 
-def test_check_says_which_files_hold_no_vectors_and_goes_on(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_reports_and_skips_files_without_vectors(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     other, good = str(WIRE / "facts.json.gz"), written(tmp_path, "ResponseHeader.jsonl", HEADER)
     assert main(["check", other, good]) == 0
     assert capsys.readouterr().out.splitlines() == [
@@ -60,14 +60,14 @@ def test_check_says_which_files_hold_no_vectors_and_goes_on(tmp_path: Path, caps
     assert main(["check", str(tmp_path / "missing.json")]) == 2
 
 
-def test_check_takes_a_folder_for_the_vectors_in_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_accepts_a_folder_of_vectors(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     written(tmp_path, "ResponseHeader.jsonl", HEADER, HEADER)
     (tmp_path / "notes.txt").write_text("")
     assert main(["check", str(tmp_path)]) == 0
     assert capsys.readouterr().out == "2 passed, 0 failed\n"
 
 
-def test_check_tells_in_a_line_what_it_cannot_read(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_prints_one_line_for_each_unreadable_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     missing, garbage = str(tmp_path / "missing.jsonl"), tmp_path / "garbage.jsonl"
     garbage.write_bytes(b"\x80\x81")
     good = written(tmp_path, "ResponseHeader.jsonl", HEADER)
@@ -101,7 +101,7 @@ def test_show_prints_a_single_message_by_its_name(name: str, capsys: pytest.Capt
         ("Produce", "-1", "'-1' isn't a version"),
     ],
 )
-def test_show_tells_in_a_line_what_is_wrong(
+def test_show_reports_bad_arguments_in_one_line(
     api: str, version: str, reason: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["show", "--", api, version]) == 2
@@ -111,7 +111,7 @@ def test_show_tells_in_a_line_what_is_wrong(
     assert reason in output.err
 
 
-def test_the_command_runs_as_a_module_and_does_not_mind_a_reader_that_leaves() -> None:
+def test_the_command_runs_as_a_module_and_tolerates_a_closed_pipe() -> None:
     command = [sys.executable, "-m", "walrusmq.protocol", "show", "Fetch", "18"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None

@@ -18,7 +18,7 @@ def test_an_api_has_the_key_and_the_stable_versions_of_its_messages(api: Api) ->
         assert stable == list(range(api.min_version, api.max_version + 1))
 
 
-def test_only_produce_is_advertised_from_a_version_that_nobody_could_use() -> None:
+def test_only_produce_is_advertised_below_its_minimum_version() -> None:
     advertised = {api.name: api.advertised_min_version for api in API_BY_KEY.values()}
     assert advertised == {**{api.name: api.min_version for api in API_BY_KEY.values()}, "Produce": 0}
 

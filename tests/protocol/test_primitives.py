@@ -42,13 +42,13 @@ def nullable(primitive: Prefixed) -> Prefixed:
 
 
 @given(st.integers(0, 2**32 - 1))
-def test_an_unsigned_varint_comes_back(value: int) -> None:
+def test_an_unsigned_varint_round_trips(value: int) -> None:
     assert read_uvarint(write_uvarint(value), 0) == (value, len(write_uvarint(value)))
     assert Uvarint.parse(Uvarint.build(value)) == value
 
 
 @given(st.integers(-(2**31), 2**31 - 1), st.integers(-(2**63), 2**63 - 1))
-def test_signed_varints_come_back(value: int, long_value: int) -> None:
+def test_signed_varints_round_trip(value: int, long_value: int) -> None:
     assert Varint.parse(Varint.build(value)) == value
     assert Varlong.parse(Varlong.build(long_value)) == long_value
 
@@ -101,7 +101,7 @@ def test_a_varint_that_does_not_fit_is_not_written(construct: Construct, value: 
         (OrNull(Int32, is_tagged=True), None, "00"),
     ],
 )
-def test_values_have_the_bytes_that_kafka_gives_them(construct: Construct, value: Any, data: str) -> None:
+def test_values_are_encoded_as_kafka_encodes_them(construct: Construct, value: Any, data: str) -> None:
     assert construct.build(value).hex() == data
     assert construct.parse(bytes.fromhex(data)) == value
 
@@ -149,12 +149,12 @@ def test_malformed_bytes_are_refused(construct: Construct, data: str) -> None:
         (Uuid, "x" * 16),
     ],
 )
-def test_values_that_no_bytes_stand_for_are_not_written(construct: Construct, value: Any) -> None:
+def test_unencodable_values_are_refused(construct: Construct, value: Any) -> None:
     with pytest.raises((ValueOutOfRange, ConstructError)):
         construct.build(value)
 
 
-def test_an_element_of_a_count_that_takes_no_bytes_still_needs_one_left() -> None:
+def test_an_array_count_cannot_exceed_the_remaining_bytes_even_for_empty_elements() -> None:
     with pytest.raises(MalformedMessage):
         Array(Nothing()).parse(struct.pack(">i", 2**31 - 1) + b"abc")
     assert Array(Nothing()).parse(struct.pack(">i", 3) + b"abc") == [None] * 3
@@ -178,14 +178,14 @@ def test_records_are_handed_out_as_a_view() -> None:
     assert parsed == b"ab"
 
 
-def test_what_is_left_of_a_stream_is_known_without_reading_it() -> None:
+def test_the_remaining_bytes_of_a_stream_are_counted() -> None:
     stream = BytesIO(b"abcdef")
     stream.read(2)
     assert remaining_bytes(stream) == 4
 
 
 class Nothing(Construct):  # type: ignore[misc]
-    """An element of no bytes."""
+    """An element that takes no bytes."""
 
     def _parse(self, stream: BytesIO, context: Any, path: str) -> None:
         return None

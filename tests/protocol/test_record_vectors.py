@@ -18,7 +18,7 @@ def test_a_vector_of_the_java_client_has_no_problems(name: str) -> None:
     assert list(check_record_batches("", VECTORS[name])) == []
 
 
-def test_a_difference_has_the_path_of_its_place() -> None:
+def test_a_difference_includes_its_field_path() -> None:
     vector = {**VECTORS["none-headers"], "producerId": 5}
     assert list(check_record_batches("", vector)) == ["producerId: expected 5, got -1"]
     batches = [dict(batch) for batch in VECTORS["three-batches"]["batches"]]
@@ -27,6 +27,6 @@ def test_a_difference_has_the_path_of_its_place() -> None:
     assert problem.startswith("batches[1].count: expected")
 
 
-def test_a_batch_that_should_be_refused_and_is_not_is_a_problem() -> None:
+def test_a_wrongly_accepted_batch_is_reported() -> None:
     vector = {**VECTORS["none-headers"], "valid": False}
     assert list(check_record_batches("", vector)) == ["accepted, though it should be refused"]

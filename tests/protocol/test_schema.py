@@ -31,26 +31,26 @@ DECLARED = [
 ]
 
 KAFKAS_NAMES = {"RequestedTopic": "TopicData", "RequestedPartition": "PartitionData"}
-"""What Kafka calls the structs of DescribeQuorum's request: two of its response have the same names."""
+"""Kafka's names for the structs in a DescribeQuorum request. They clash with two in its response."""
 
 
 @struct
 class Leaf:
-    """A struct whose default nobody could change without harm."""
+    """A struct whose default is shared, and so must not be changed."""
 
     number: int = field(Int32, "0+", default=7)
 
 
 @struct
 class Branch:
-    """A struct that holds a list, and so something that can be changed."""
+    """A struct that holds a mutable list."""
 
     leaves: list[Leaf] = field(Array(Leaf), "0+")
 
 
 @message(api_key=None, kind="data", versions="0-1")
 class Tree:
-    """A message of both."""
+    """A message with both kinds of struct."""
 
     leaf: Leaf = field(Leaf, "0+")
     branch: Branch = field(Branch, "0+")
@@ -58,7 +58,7 @@ class Tree:
 
 
 @pytest.mark.parametrize("cls", DECLARED, ids=lambda cls: cls.__name__)
-def test_a_declaration_says_what_kafkas_own_description_says(cls: type) -> None:
+def test_a_declaration_matches_kafkas_own_description(cls: type) -> None:
     facts, schema = FACTS_BY_NAME[cls.__name__], schema_of(cls)
     assert (schema.kind, schema.api_key) == (facts["type"], facts.get("apiKey"))
     assert schema.versions == parse_versions(facts["validVersions"])
@@ -67,14 +67,14 @@ def test_a_declaration_says_what_kafkas_own_description_says(cls: type) -> None:
 
 
 def cut(versions: range, bounds: range) -> range:
-    """The versions that count inside of bounds: a struct that several messages share has wider ones in some."""
+    """Clip the versions to ``bounds``. A struct that several messages share may declare a wider range."""
     low, high = max(versions.start, bounds.start), min(versions.stop, bounds.stop)
     return range(low, high) if low < high else NO_VERSIONS
 
 
 def compare_fields(cls: type, facts: list[dict[str, Any]], bounds: range) -> None:
     declared = [each for each in schema_of(cls).fields if (each.tag or 0) < FIRST_OWN_TAG]
-    # A few names in Kafka's descriptions begin with a small letter.
+    # A few names in Kafka's descriptions begin with a lowercase letter.
     assert [each.kafka_name for each in declared] == [fact["name"][0].upper() + fact["name"][1:] for fact in facts]
     for each, fact in zip(declared, facts, strict=True):
         where = f"{cls.__name__}.{each.name}"
@@ -170,7 +170,7 @@ def test_the_default_of_a_struct_that_holds_a_list_is_not_shared() -> None:
     assert second.maybe is None
 
 
-def test_what_is_no_field_can_neither_be_given_nor_set() -> None:
+def test_an_unknown_field_can_be_neither_passed_nor_set() -> None:
     with pytest.raises(TypeError, match="topics"):
         ProduceRequest(topics=[])  # type: ignore[call-arg]
     with pytest.raises(AttributeError):

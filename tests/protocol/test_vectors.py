@@ -26,11 +26,11 @@ def test_kafkas_own_numbers_and_checksums_are_read_and_written() -> None:
         assert check_vector(PRIMITIVES.name, vector) == [], number
 
 
-def test_a_vector_that_holds_has_no_problems() -> None:
+def test_a_correct_vector_has_no_problems() -> None:
     assert check({}) == []
 
 
-def test_a_wrong_value_is_reported_for_each_way_with_the_path_of_its_field() -> None:
+def test_a_wrong_value_is_reported_for_each_codec_and_direction_with_the_path_of_its_field() -> None:
     assert check({"bytes": "0001000200000004000161"}) == [
         "correlationId: expected 3, got 4 (decoded, compiled)",
         "correlationId: expected 3, got 4 (decoded, construct)",
@@ -44,7 +44,7 @@ def test_bytes_that_end_early_or_late_are_reported() -> None:
     assert "decoding ended at byte 11 of 12 (compiled)" in check({"bytes": HEADER["bytes"] + "00"})  # type: ignore[operator]
 
 
-def test_unknown_tagged_fields_need_not_come_back() -> None:
+def test_unknown_tagged_fields_need_not_round_trip() -> None:
     bytes_with_tag = "0001000200000003000161010501ff"
     assert check({"version": 2, "variant": "unknown-tags", "bytes": bytes_with_tag}) == []
     assert check({"version": 2, "variant": "rich", "bytes": bytes_with_tag}) != []
@@ -56,11 +56,11 @@ def test_a_message_that_cannot_be_written_is_reported() -> None:
 
 
 @pytest.mark.parametrize("change", [{"bytes": "0g"}, {"bytes": 5}, {"message": None}, {"message": {}}])
-def test_what_is_no_vector_is_reported_and_does_not_raise(change: dict[str, Any]) -> None:
+def test_an_invalid_vector_is_reported_and_does_not_raise(change: dict[str, Any]) -> None:
     assert check(change) != []
 
 
-def test_a_file_is_about_the_api_of_its_key_or_name() -> None:
+def test_a_file_name_selects_the_api_by_key_or_name() -> None:
     assert message_class("000-Produce.jsonl.gz", "request").__name__ == "ProduceRequest"
     assert message_class("Fetch.jsonl", "response").__name__ == "FetchResponse"
     assert message_class("ResponseHeader.jsonl.gz", "header").__name__ == "ResponseHeader"
@@ -77,12 +77,12 @@ def test_a_prefix_is_the_type_of_a_key_and_the_version_of_anything_else() -> Non
 
 
 @pytest.mark.parametrize("file_name", ["068-ConsumerGroupHeartbeat.jsonl.gz", "Nothing.jsonl", "0.jsonl"])
-def test_what_is_not_declared_is_no_failure(file_name: str) -> None:
+def test_an_undeclared_message_raises_not_declared(file_name: str) -> None:
     with pytest.raises(NotDeclared):
         check({}, file_name)
 
 
-def test_a_version_that_is_not_declared_is_no_failure() -> None:
+def test_an_undeclared_version_raises_not_declared() -> None:
     with pytest.raises(NotDeclared, match="RequestHeader 3"):
         check({"version": 3})
 
@@ -105,7 +105,7 @@ def test_lines_are_read_with_their_numbers_compressed_or_not(tmp_path: Path) -> 
         ("a.jsonl.gz", gzip.compress(b"{}\n", mtime=0)[:10] + b"\xff" * 20, "invalid block"),
     ],
 )
-def test_a_file_that_is_no_list_of_vectors_is_refused_with_the_reason(
+def test_a_malformed_vector_file_is_refused_with_the_reason(
     tmp_path: Path, name: str, content: bytes, reason: str
 ) -> None:
     (tmp_path / name).write_bytes(content)
@@ -113,6 +113,6 @@ def test_a_file_that_is_no_list_of_vectors_is_refused_with_the_reason(
         list(read_vectors(tmp_path / name))
 
 
-def test_a_title_says_what_a_line_is_about() -> None:
+def test_a_title_summarises_a_vector() -> None:
     assert title(HEADER) == "header 1 rich"
     assert title({"apiKey": 3, "version": 4, "requestFrame": ""}) == "3 4"

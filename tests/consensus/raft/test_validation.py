@@ -1,4 +1,4 @@
-"""Messages that would leave a log that nobody can read, told from all others by themselves."""
+"""Messages that would corrupt the log are detected from their content alone."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def piece(last_index: int = 5, last_term: int = 3, configuration: bytes = MEMBER
         TimeoutNow(sender=1, to=2, term=3),
     ],
 )
-def test_what_healthy_members_send_is_sound(message: object) -> None:
+def test_valid_messages_have_no_fault(message: object) -> None:
     assert fault_in(message) is None  # type: ignore[arg-type]
 
 
@@ -57,5 +57,5 @@ def test_what_healthy_members_send_is_sound(message: object) -> None:
         piece(configuration=b"\xff\xff"),
     ],
 )
-def test_what_none_sends_is_named(message: object) -> None:
+def test_invalid_messages_are_detected(message: object) -> None:
     assert fault_in(message)  # type: ignore[arg-type]

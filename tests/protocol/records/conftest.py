@@ -1,4 +1,4 @@
-"""Batches for the tests, put together field by field with `struct` and the reference CRC, so that any can be wrong."""
+"""Test batches, built field by field with `struct` and the reference CRC, so that any field can be made wrong."""
 
 import struct
 import zlib
@@ -23,7 +23,7 @@ UNDER_CHECKSUM = (
 
 
 def forged(body: bytes = ONE_RECORD, **fields: int) -> bytes:
-    """A batch of one record (value x) in which any field of the header, or the records, can be something else."""
+    """A batch with one record (value x). Any header field, or the records, can be overridden."""
     header = dict.fromkeys(BEFORE_CHECKSUM + UNDER_CHECKSUM, -1) | {
         "base_offset": 0,
         "magic": 2,

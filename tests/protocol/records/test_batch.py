@@ -53,7 +53,7 @@ def record_lists(draw: st.DrawFn) -> list[Record]:
     leader_epoch=st.integers(-1, 2**31 - 1),
     delete_horizon_ms=st.none() | int64,
 )
-def test_what_is_encoded_comes_back(records, codec, producer, flags, leader_epoch, delete_horizon_ms) -> None:
+def test_a_batch_round_trips(records, codec, producer, flags, leader_epoch, delete_horizon_ms) -> None:
     batch = encode_batch(
         records,
         codec=codec,
@@ -73,7 +73,7 @@ def test_what_is_encoded_comes_back(records, codec, producer, flags, leader_epoc
     assert header.delete_horizon_ms == delete_horizon_ms
 
 
-def test_log_append_time_is_the_batchs_not_the_records() -> None:
+def test_log_append_time_overrides_the_record_timestamps() -> None:
     records = [Record(0, T0, None, b"a"), Record(1, T0 + 5, None, b"b")]
     decoded = decode_batch(encode_batch(records, flags=LOG_APPEND_TIME, max_timestamp=T0 + 99))
     assert [record.timestamp for record in decoded.records] == [T0 + 99, T0 + 99]
@@ -85,7 +85,7 @@ def test_a_batch_emptied_by_compaction_keeps_its_offsets() -> None:
     assert (decoded.header.base_offset, decoded.header.last_offset, decoded.header.max_timestamp) == (100, 119, T0)
 
 
-def test_a_batch_without_anything_given_is_empty_at_0() -> None:
+def test_a_default_batch_is_empty_and_at_offset_0() -> None:
     header = decode_batch(encode_batch([])).header
     assert (header.base_offset, header.last_offset, header.record_count, header.max_timestamp) == (0, 0, 0, -1)
     assert (header.producer_id, header.producer_epoch, header.base_sequence) == NO_PRODUCER
@@ -102,13 +102,13 @@ def test_a_batch_without_anything_given_is_empty_at_0() -> None:
         {"records": [], "base_offset": 5, "last_offset": 4},
     ],
 )
-def test_offsets_that_no_batch_can_have_are_a_callers_mistake(offsets: dict) -> None:
+def test_impossible_offsets_raise_value_error(offsets: dict) -> None:
     records = [Record(offset, T0, None, b"x") for offset in offsets.pop("records")]
     with pytest.raises(ValueError, match="batch"):
         encode_batch(records, **offsets)
 
 
-def test_header_keys_that_are_not_utf_8_go_back_as_they_came(forge: Forge) -> None:
+def test_header_keys_that_are_not_utf_8_round_trip(forge: Forge) -> None:
     batch = forge(b"\x14\x00\x00\x00\x01\x01\x02\x04\xffh\x01")
     (record,) = decode_batch(batch).records
     assert record.headers == (("\udcffh", None),)
@@ -137,7 +137,7 @@ INVALID_BODIES = {
 
 @pytest.mark.parametrize("codec", Codec)
 @pytest.mark.parametrize("case", INVALID_BODIES)
-def test_records_that_cannot_be_are_invalid_under_every_codec(forge: Forge, case: str, codec: Codec) -> None:
+def test_malformed_records_are_invalid_with_every_codec(forge: Forge, case: str, codec: Codec) -> None:
     batch = forge(compress(codec, INVALID_BODIES[case]), attributes=int(codec))
     with pytest.raises(InvalidRecord):
         decode_batch(batch)
@@ -183,7 +183,7 @@ def test_a_codec_that_does_not_exist_is_unsupported(forge: Forge, codec: int) ->
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.LZ4, Codec.SNAPPY, Codec.ZSTD])
-def test_a_batch_unpacks_to_no_more_than_it_may(codec: Codec) -> None:
+def test_the_unpacked_size_of_a_batch_is_limited(codec: Codec) -> None:
     batch = encode_batch([Record(0, T0, None, bytes(1_000_000))], codec=codec)
     assert len(decode_batch(batch, 1_100_000).records) == 1
     with pytest.raises(MessageTooLarge, match="100000"):
@@ -198,7 +198,7 @@ def test_several_batches_are_read_up_to_the_last_whole_one(batches: list[list[Re
 
 
 @pytest.mark.parametrize("length", [-1, 0, 14, 48])
-def test_batches_end_with_an_error_at_a_length_that_cannot_be(forge: Forge, length: int) -> None:
+def test_decoding_stops_with_an_error_at_an_impossible_length(forge: Forge, length: int) -> None:
     batches = decode_batches(forge() + forge(batch_length=length))
     assert next(batches).header.record_count == 1
     with pytest.raises(NAMED_ERRORS):
@@ -206,14 +206,14 @@ def test_batches_end_with_an_error_at_a_length_that_cannot_be(forge: Forge, leng
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_batches_or_a_named_error(data: bytes) -> None:
+def test_any_bytes_decode_or_raise_a_known_error(data: bytes) -> None:
     for decode in (decode_batch, lambda data: list(decode_batches(data))):
         with contextlib.suppress(NAMED_ERRORS):
             decode(data)
 
 
 @given(body=st.binary(max_size=200), count=st.integers(1, 5), codec=st.sampled_from(Codec))
-def test_any_records_behind_a_good_header_are_records_or_a_named_error(body: bytes, count: int, codec: Codec) -> None:
+def test_any_body_after_a_valid_header_decodes_or_raises_a_known_error(body: bytes, count: int, codec: Codec) -> None:
     packed = compress(codec, body)
     content = struct.pack(">hiqqqhii", codec, count - 1, T0, T0, -1, -1, -1, count) + packed
     batch = struct.pack(">qiibI", 0, 9 + len(content), -1, 2, reference.crc32c(content)) + content
@@ -223,7 +223,9 @@ def test_any_records_behind_a_good_header_are_records_or_a_named_error(body: byt
 
 @settings(max_examples=300)
 @given(records=record_lists(), codec=st.sampled_from(Codec), data=st.data())
-def test_mutated_and_cut_batches_give_records_or_a_named_error(records, codec: Codec, data: st.DataObject) -> None:
+def test_mutated_and_truncated_batches_decode_or_raise_a_known_error(
+    records, codec: Codec, data: st.DataObject
+) -> None:
     batch = bytearray(encode_batch(records, codec=codec))
     for _ in range(data.draw(st.integers(0, 4))):
         batch[data.draw(st.integers(0, len(batch) - 1))] = data.draw(st.integers(0, 255))
@@ -240,7 +242,7 @@ def test_mutated_and_cut_batches_give_records_or_a_named_error(records, codec: C
     assert all(decoded.header.base_offset <= r.offset <= decoded.header.last_offset for r in decoded.records)
 
 
-def test_every_error_is_one_that_a_response_can_carry(forge: Forge) -> None:
+def test_a_decoding_error_carries_a_kafka_error_code(forge: Forge) -> None:
     with pytest.raises(KafkaError) as error:
         decode_batch(forge(b"\x00" * 7))
     assert error.value.code == InvalidRecord.code

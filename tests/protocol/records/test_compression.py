@@ -23,13 +23,13 @@ VARIED = os.urandom(70_000) + b"ab" * 70_000
 
 @pytest.mark.parametrize("codec", Codec)
 @given(data=st.binary(max_size=2000))
-def test_data_come_back(codec: Codec, data: bytes) -> None:
+def test_data_round_trips(codec: Codec, data: bytes) -> None:
     assert decompress(codec, compress(codec, data)) == data
 
 
 @pytest.mark.parametrize("codec", Codec)
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-def test_data_of_several_blocks_come_back_from_any_buffer(codec: Codec, kind: type) -> None:
+def test_multi_block_data_round_trips_from_any_buffer_type(codec: Codec, kind: type) -> None:
     assert decompress(codec, kind(compress(codec, kind(VARIED)))) == VARIED
 
 
@@ -42,7 +42,7 @@ def test_a_limit_is_exact(codec: Codec) -> None:
 
 
 @packing_codecs
-def test_a_bomb_costs_no_more_than_its_limit(codec: Codec) -> None:
+def test_a_decompression_bomb_uses_bounded_memory(codec: Codec) -> None:
     bomb = compress(codec, bytes(64_000_000))
     tracemalloc.start()
     try:
@@ -54,14 +54,14 @@ def test_a_bomb_costs_no_more_than_its_limit(codec: Codec) -> None:
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.LZ4, Codec.ZSTD])
-def test_data_that_are_cut_off_are_corrupt(codec: Codec) -> None:
+def test_truncated_data_is_corrupt(codec: Codec) -> None:
     packed = compress(codec, b"some words and some more words" * 20)
     for size in range(len(packed)):
         with pytest.raises(CorruptMessage):
             decompress(codec, packed[:size])
 
 
-def test_snappy_has_no_end_mark_so_that_only_a_cut_inside_a_block_shows() -> None:
+def test_snappy_truncation_is_only_detected_inside_a_block() -> None:
     packed = compress(Codec.SNAPPY, b"some words and some more words" * 20)
     for size in [*range(16), *range(20, len(packed))]:
         with pytest.raises(CorruptMessage):
@@ -89,23 +89,23 @@ def test_a_changed_byte_gives_other_data_or_corruption(codec: Codec, position: i
 
 
 @pytest.mark.parametrize("number", [-1, 5, 6, 7, 99])
-def test_a_number_that_is_no_codec_is_unsupported(number: int) -> None:
+def test_an_unknown_codec_number_is_unsupported(number: int) -> None:
     with pytest.raises(UnsupportedCompressionType):
         decompress(number, b"")
 
 
-def test_gzip_of_several_members_is_their_sum_and_bytes_behind_are_ignored() -> None:
+def test_gzip_members_are_concatenated_and_trailing_bytes_are_ignored() -> None:
     packed = gzip.compress(b"one") + gzip.compress(b"two")
     assert decompress(Codec.GZIP, packed) == b"onetwo"
     assert decompress(Codec.GZIP, packed + b"junk") == b"onetwo"
 
 
-def test_the_limit_holds_over_all_members_of_a_gzip_stream() -> None:
+def test_the_limit_applies_across_all_members_of_a_gzip_stream() -> None:
     with pytest.raises(MessageTooLarge, match="more than 2500"):
         decompress(Codec.GZIP, gzip.compress(bytes(1000)) * 3, 2500)
 
 
-def test_a_gzip_stream_of_endless_tiny_members_is_given_up() -> None:
+def test_a_gzip_stream_with_too_many_members_is_refused() -> None:
     assert decompress(Codec.GZIP, gzip.compress(b"x") * MAX_GZIP_MEMBERS) == b"x" * MAX_GZIP_MEMBERS
     with pytest.raises(CorruptMessage, match="members"):
         decompress(Codec.GZIP, gzip.compress(b"") * 50_000)
@@ -139,18 +139,18 @@ def test_a_snappy_block_of_an_impossible_size_is_corrupt(size: int) -> None:
         decompress(Codec.SNAPPY, compress(Codec.SNAPPY, b"")[:16] + struct.pack(">i", size) + b"ab")
 
 
-def test_a_snappy_block_that_claims_4_gb_is_refused_before_room_is_made() -> None:
+def test_a_snappy_block_that_claims_4_gb_is_refused_before_allocating() -> None:
     with pytest.raises(MessageTooLarge, match="more than"):
         decompress(Codec.SNAPPY, b"\xff\xff\xff\xff\x0f\x00")
 
 
-def test_zstd_of_several_frames_is_their_sum() -> None:
+def test_zstd_frames_are_concatenated() -> None:
     packed = compress(Codec.ZSTD, b"one") + b"\x50\x2a\x4d\x18\x02\x00\x00\x00ab" + compress(Codec.ZSTD, b"two")
     assert decompress(Codec.ZSTD, packed) == b"onetwo"
 
 
 @pytest.mark.parametrize("codec", [Codec.SNAPPY, Codec.ZSTD])
-def test_a_missing_library_is_named_with_the_extra_that_has_it(monkeypatch, codec: Codec) -> None:
+def test_the_error_for_a_missing_library_names_the_extra_to_install(monkeypatch, codec: Codec) -> None:
     real_import = builtins.__import__
 
     def without_cramjam(name: str, *rest: object) -> object:

@@ -40,7 +40,7 @@ def test_a_good_batch_gives_its_header(forge: Forge) -> None:
     assert (header.producer_id, header.producer_epoch, header.base_sequence, header.last_sequence) == (-1, -1, -1, -1)
 
 
-def test_the_fields_stand_in_the_order_of_the_wire() -> None:
+def test_the_fields_are_in_wire_order() -> None:
     header = parse_header(b"?" + struct.pack(">qiibIhiqqqhii", *range(1, 14)), 1)
     assert tuple(header) == tuple(range(1, 14))
     assert header.record_count == 13
@@ -52,7 +52,7 @@ def test_a_header_needs_61_bytes() -> None:
 
 
 @pytest.mark.parametrize("codec", range(1, 5))
-def test_compressed_records_are_taken_as_they_are(forge: Forge, codec: int) -> None:
+def test_compressed_records_are_accepted_without_unpacking(forge: Forge, codec: int) -> None:
     assert check_batch(memoryview(forge(b"any", attributes=codec))).codec == codec
 
 
@@ -86,11 +86,11 @@ INVALID: dict[str, dict[str, object]] = {
 
 
 @pytest.mark.parametrize("case", INVALID)
-def test_what_cannot_be_a_producers_batch_is_an_invalid_record(forge: Forge, case: str) -> None:
+def test_a_batch_that_no_producer_may_send_is_an_invalid_record(forge: Forge, case: str) -> None:
     assert refused_with(forge(**INVALID[case])) is ErrorCode.INVALID_RECORD
 
 
-def test_a_wrong_checksum_is_corruption_whatever_else_is_wrong_behind_it(forge: Forge) -> None:
+def test_a_wrong_checksum_takes_precedence_over_errors_in_the_fields_it_covers(forge: Forge) -> None:
     assert refused_with(forge(crc=0x12345678)) is ErrorCode.CORRUPT_MESSAGE
     assert refused_with(forge(crc=1, attributes=CONTROL)) is ErrorCode.CORRUPT_MESSAGE
     assert refused_with(forge(crc=1, record_count=0, body=b"")) is ErrorCode.CORRUPT_MESSAGE
@@ -105,13 +105,13 @@ def test_any_flipped_bit_under_the_checksum_is_corruption(forge: Forge) -> None:
 
 
 @pytest.mark.parametrize("fields", [{}, {"producer_id": 5, "base_sequence": 0}, {"crc": 1}, {"attributes": 48}])
-def test_a_transactional_batch_gets_what_kafka_answers_without_the_right_to_one(forge: Forge, fields: dict) -> None:
+def test_a_transactional_batch_gets_kafkas_authorization_error(forge: Forge, fields: dict) -> None:
     batch = forge(**{"attributes": TRANSACTIONAL} | fields)
     assert refused_with(batch) is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
 
 @pytest.mark.parametrize("codec", [5, 6, 7])
-def test_a_codec_that_does_not_exist_is_refused_by_name(forge: Forge, codec: int) -> None:
+def test_an_unknown_codec_is_unsupported(forge: Forge, codec: int) -> None:
     assert refused_with(forge(attributes=codec)) is ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
 
 
@@ -128,7 +128,7 @@ def test_a_few_packed_bytes_cannot_claim_thousands_of_records(forge: Forge) -> N
     assert check_batch(memoryview(encode_batch(smallest, codec=Codec.ZSTD))).record_count == count
 
 
-def test_a_batch_has_a_largest_number_of_records(forge: Forge) -> None:
+def test_the_record_count_of_a_batch_is_limited(forge: Forge) -> None:
     claim = {"record_count": MAX_RECORDS + 1, "last_offset_delta": MAX_RECORDS, "attributes": int(Codec.ZSTD)}
     assert refused_with(forge(bytes(MAX_RECORDS), **claim)) is ErrorCode.MESSAGE_TOO_LARGE
 
@@ -147,7 +147,7 @@ def test_a_batch_has_a_largest_number_of_records(forge: Forge) -> None:
         {"body": b"\x8e\x00\x00\x00\x00\x01\x01\x80\x00"},
     ],
 )
-def test_what_kafka_stores_is_taken(forge: Forge, fields: dict) -> None:
+def test_batches_that_kafka_accepts_are_accepted(forge: Forge, fields: dict) -> None:
     assert check_batch(memoryview(forge(**fields))).record_count == 1
 
 
@@ -176,7 +176,7 @@ def test_a_placed_batch_decodes_at_its_new_offsets() -> None:
 
 
 @given(st.integers(-1, 2**63 - 1), st.sampled_from([Codec.NONE, Codec.GZIP, Codec.LZ4]))
-def test_log_append_time_is_every_records_time_under_a_right_checksum(now_ms: int, codec: Codec) -> None:
+def test_log_append_time_applies_to_every_record_and_updates_the_checksum(now_ms: int, codec: Codec) -> None:
     records = [Record(0, T0, b"k", b"v"), Record(1, T0 + 9, None, None)]
     batch = bytearray(encode_batch(records, codec=codec, producer=Producer(9, 1, 5)))
     set_log_append_time(memoryview(batch), now_ms)
@@ -187,7 +187,7 @@ def test_log_append_time_is_every_records_time_under_a_right_checksum(now_ms: in
     assert (decoded.header.base_timestamp, decoded.header.producer_id) == (T0, 9)
 
 
-def test_a_create_time_batch_loses_the_bit_that_only_brokers_set(forge: Forge) -> None:
+def test_setting_create_time_clears_the_log_append_time_flag(forge: Forge) -> None:
     batch = bytearray(forge(attributes=LOG_APPEND_TIME))
     set_create_time(memoryview(batch))
     assert bytes(batch) == forge()
@@ -195,11 +195,11 @@ def test_a_create_time_batch_loses_the_bit_that_only_brokers_set(forge: Forge) -
 
 
 @pytest.mark.parametrize(("first", "delta", "last"), [(0, 0, 0), (5, 3, 8), (2**31 - 2, 3, 1), (-1, 3, -1)])
-def test_sequence_numbers_begin_again_at_0(forge: Forge, first: int, delta: int, last: int) -> None:
+def test_sequence_numbers_wrap_to_0(forge: Forge, first: int, delta: int, last: int) -> None:
     assert parse_header(forge(base_sequence=first, last_offset_delta=delta)).last_sequence == last
 
 
-def test_the_attributes_have_names(forge: Forge) -> None:
+def test_attribute_bits_are_exposed_as_properties(forge: Forge) -> None:
     header = parse_header(forge(attributes=4 | 0x78))
     assert (header.codec, header.is_transactional, header.is_control, header.has_log_append_time) == (4,) + (True,) * 3
     assert header.delete_horizon_ms == T0
@@ -207,13 +207,13 @@ def test_the_attributes_have_names(forge: Forge) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_batch_or_a_named_error(data: bytes) -> None:
+def test_random_bytes_raise_a_kafka_error(data: bytes) -> None:
     with pytest.raises(KafkaError):
         check_batch(memoryview(data))
 
 
 @given(st.data())
-def test_a_mutated_batch_is_refused_or_its_header_is_what_it_says(data: st.DataObject) -> None:
+def test_a_mutated_batch_is_refused_or_has_a_consistent_header(data: st.DataObject) -> None:
     batch = bytearray(encode_batch([Record(n, T0, None, b"value") for n in range(3)]))
     for _ in range(data.draw(st.integers(1, 3))):
         batch[data.draw(st.integers(0, len(batch) - 1))] = data.draw(st.integers(0, 255))
@@ -226,6 +226,6 @@ def test_a_mutated_batch_is_refused_or_its_header_is_what_it_says(data: st.DataO
     assert header.last_offset_delta == header.record_count - 1
 
 
-def test_every_error_of_a_check_is_for_the_producer(forge: Forge) -> None:
+def test_the_error_for_a_control_batch_gives_the_reason(forge: Forge) -> None:
     with pytest.raises(InvalidRecord, match="control"):
         check_batch(memoryview(forge(attributes=CONTROL)))

@@ -17,7 +17,7 @@ INVALID, CORRUPT = ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE
 
 
 def codes(data: bytes) -> set[ErrorCode]:
-    """What the check of an append and the decoder say; they agree."""
+    """The error codes from the append check and from the decoder, which should agree."""
     found = set()
     for function in (check_batch, decode_batch):
         with pytest.raises(KafkaError) as error:
@@ -33,7 +33,7 @@ def test_an_old_message_set_is_recognised_and_refused_as_kafka_does(old: Old, ma
     assert codes(old(magic) * 4) == {INVALID}
 
 
-def test_an_old_message_set_is_refused_for_its_age_not_for_its_checksum(old: Old) -> None:
+def test_an_old_message_set_is_refused_for_its_format_not_for_its_checksum(old: Old) -> None:
     assert codes(old(1)[:12] + bytes(4) + old(1)[16:]) == {INVALID}
 
 
@@ -43,12 +43,12 @@ def test_a_batch_beside_an_old_message_is_refused(old: Old, forge: Forge) -> Non
 
 
 @pytest.mark.parametrize("magic", [-1, 3, 108])
-def test_a_magic_that_never_was_is_corruption(forge: Forge, magic: int) -> None:
+def test_an_unknown_magic_is_corruption(forge: Forge, magic: int) -> None:
     assert codes(forge(magic=magic)) == {CORRUPT}
 
 
 @pytest.mark.parametrize("length", [-1, 0, 13])
-def test_a_length_below_any_formats_smallest_is_corruption(forge: Forge, length: int) -> None:
+def test_a_length_below_the_minimum_of_every_format_is_corruption(forge: Forge, length: int) -> None:
     assert codes(forge(batch_length=length)) == {CORRUPT}
 
 
@@ -63,25 +63,25 @@ def test_less_than_a_batch_is_an_invalid_record(forge: Forge, size: int) -> None
 
 
 @pytest.mark.parametrize("length", [58, 2**31 - 1])
-def test_a_batch_longer_than_what_there_is_is_an_invalid_record(forge: Forge, length: int) -> None:
+def test_a_batch_longer_than_the_data_is_an_invalid_record(forge: Forge, length: int) -> None:
     assert codes(forge(batch_length=length)) == {INVALID}
 
 
-def test_two_batches_are_one_too_many(forge: Forge) -> None:
+def test_two_batches_are_refused(forge: Forge) -> None:
     assert codes(forge() + forge()) == {INVALID}
     assert codes(forge(crc=1) + forge()) == {INVALID}
 
 
-def test_what_comes_after_a_batch_counts_before_the_batch_does(forge: Forge) -> None:
+def test_corruption_after_a_valid_batch_takes_precedence(forge: Forge) -> None:
     assert codes(forge() + forge(magic=3)) == {CORRUPT}
     assert codes(forge() + bytes(16)) == {CORRUPT}
 
 
-def test_a_length_too_short_by_some_bytes_is_a_wrong_checksum(forge: Forge) -> None:
+def test_a_slightly_short_length_is_corruption(forge: Forge) -> None:
     assert codes(forge(batch_length=56)) == {CORRUPT}
 
 
-def test_loose_bytes_after_a_good_batch_are_refused(forge: Forge) -> None:
+def test_trailing_bytes_after_a_good_batch_are_refused(forge: Forge) -> None:
     assert codes(forge() + b"\x00") == {INVALID}
 
 
@@ -90,7 +90,7 @@ def test_zeros_are_corruption(size: int) -> None:
     assert codes(bytes(size)) == {CORRUPT}
 
 
-def test_whole_entries_are_walked_over_and_a_cut_one_ends_the_walk(old: Old, forge: Forge) -> None:
+def test_the_walk_yields_whole_entries_and_stops_at_a_truncated_one(old: Old, forge: Forge) -> None:
     magics = [magic for magic, _ in entry_magics(memoryview(old(0) + old(1) + forge() + forge()[:-1]))]
     assert magics == [0, 1, 2]
 

@@ -1,4 +1,4 @@
-"""Records as bytes: what a walk over them finds, refuses, and may cost."""
+"""Walking over encoded records: the results, the errors and the resource limits."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ some_codec = st.sampled_from(list(Codec))
 
 
 def record(offset_delta: int, key: bytes | None, *, headers: int = 0) -> bytes:
-    """One record as it lies in a batch, without a value; its headers are empty."""
+    """One encoded record without a value; its headers are empty."""
     body = b"\0\0" + varint(offset_delta)
     body += varint(-1) if key is None else varint(len(key)) + key
     body += varint(-1) + varint(headers) + bytes(2 * headers)
@@ -53,9 +53,7 @@ def record(offset_delta: int, key: bytes | None, *, headers: int = 0) -> bytes:
 
 
 @given(records=some_records, source=some_codec, target=some_codec)
-def test_records_are_the_same_in_every_codec_and_so_is_their_producer(
-    records: list[Record], source: Codec, target: Codec
-) -> None:
+def test_recompression_keeps_the_records_and_the_producer(records: list[Record], source: Codec, target: Codec) -> None:
     header, unpacked = unpack(encode_batch(records, codec=source, producer=Producer(77, 3, 12)))
     packed = pack(header, unpacked, target)
     checked = check_batch(memoryview(packed))
@@ -65,7 +63,7 @@ def test_records_are_the_same_in_every_codec_and_so_is_their_producer(
 
 
 @given(records=some_records, base_timestamp=TIMES)
-def test_records_keep_their_times_with_another_base(records: list[Record], base_timestamp: int) -> None:
+def test_changing_the_base_timestamp_keeps_the_record_timestamps(records: list[Record], base_timestamp: int) -> None:
     header, unpacked = unpack(encode_batch(records))
     moved = rebased(unpacked, header, base_timestamp)
     batch = pack(header._replace(base_timestamp=base_timestamp), moved, Codec.NONE)
@@ -73,14 +71,14 @@ def test_records_keep_their_times_with_another_base(records: list[Record], base_
 
 
 @given(st.lists(some_bytes, max_size=30), some_codec)
-def test_the_keys_are_those_of_the_records(keys: list[bytes | None], codec: Codec) -> None:
+def test_batch_keys_yields_each_offset_and_key(keys: list[bytes | None], codec: Codec) -> None:
     records = [Record(7 + 2 * place, T0, key, b"v", (("h", b"x"),)) for place, key in enumerate(keys)]
     batch = encode_batch(records, codec=codec, base_offset=5)
     assert list(batch_keys(batch)) == [(record.offset, record.key) for record in records]
 
 
 @given(st.lists(TIMES, max_size=20), TIMES, st.integers(0, 60))
-def test_the_first_record_of_a_time_is_found_at_an_offset_or_behind_it(
+def test_first_since_finds_the_first_record_from_a_time_and_an_offset(
     each: list[int], wanted: int, start_offset: int
 ) -> None:
     records = [Record(7 + 2 * place, timestamp, None, b"v" * place) for place, timestamp in enumerate(each)]
@@ -115,21 +113,21 @@ def test_a_batch_that_does_not_match_its_checksum_is_not_unpacked(forge: Forge) 
         (b"", 1),
     ],
 )
-def test_bytes_that_are_not_what_the_header_claims_are_refused(body: bytes, count: int, forge: Forge) -> None:
+def test_records_that_contradict_the_header_are_refused(body: bytes, count: int, forge: Forge) -> None:
     header, records = unpack(forge(body, record_count=count, last_offset_delta=count - 1))
     with pytest.raises(InvalidRecord):
         list(walk(records, header))
 
 
 @given(body=st.binary(max_size=60), count=st.integers(1, 5))
-def test_any_bytes_are_so_many_records_or_an_error(body: bytes, count: int) -> None:
+def test_any_bytes_give_the_claimed_record_count_or_an_error(body: bytes, count: int) -> None:
     header = parse_header(encode_batch([])[:HEADER_BYTES])._replace(record_count=count, last_offset_delta=count - 1)
     with suppress(InvalidRecord, MessageTooLarge):
         assert len(list(walk(body, header))) == count
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.ZSTD])
-def test_a_small_batch_that_unpacks_to_endless_headers_takes_no_more_than_its_bytes(codec: Codec, forge: Forge) -> None:
+def test_a_header_bomb_is_refused_with_bounded_memory(codec: Codec, forge: Forge) -> None:
     endless = forge(compress(codec, record(0, b"k", headers=MAX_HEADERS + 1)), attributes=codec)
     assert len(endless) < 5000
     tracemalloc.start()
@@ -141,13 +139,13 @@ def test_a_small_batch_that_unpacks_to_endless_headers_takes_no_more_than_its_by
         tracemalloc.stop()
 
 
-def test_what_unpacks_to_too_much_is_refused(forge: Forge) -> None:
+def test_a_batch_that_unpacks_beyond_the_limit_is_refused(forge: Forge) -> None:
     batch = forge(compress(Codec.ZSTD, bytes(MAX_UNPACKED_BYTES + 1)), attributes=Codec.ZSTD)
     with pytest.raises(MessageTooLarge, match=str(MAX_UNPACKED_BYTES)):
         unpack(batch)
 
 
-def test_a_batch_has_a_largest_number_of_records(forge: Forge) -> None:
+def test_the_record_count_of_a_batch_is_limited(forge: Forge) -> None:
     count = MAX_RECORDS + 1
     header, _ = unpack(forge(record_count=count, last_offset_delta=count - 1))
     with pytest.raises(MessageTooLarge):

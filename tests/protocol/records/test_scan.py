@@ -21,7 +21,7 @@ both_scans = pytest.mark.parametrize("scan", [scan_headers, scan_verified])
 
 
 def log_of(*value_bytes: int) -> tuple[bytes, list[int]]:
-    """A log of one-record batches with values of these sizes, and where each batch begins, with the end of the last."""
+    """A log of one-record batches with values of these sizes, and the positions of all batch boundaries."""
     log, positions = b"", [0]
     for offset, size in enumerate(value_bytes):
         log += encode_batch([Record(offset, T0, None, bytes(size))])
@@ -30,7 +30,7 @@ def log_of(*value_bytes: int) -> tuple[bytes, list[int]]:
 
 
 class CountingFile:
-    """A file in memory that counts what is read of it, and gives what a pread gives."""
+    """An in-memory file that behaves like pread and counts the bytes read."""
 
     def __init__(self, content: bytes) -> None:
         self.content = content
@@ -44,7 +44,7 @@ class CountingFile:
 
 
 def outcome(scan: Scan, log: bytes, start: int = 0, end: int | None = None) -> tuple[list[int], int | None]:
-    """Where the batches begin that the scan gives, and where the damage does."""
+    """The positions of the batches that the scan finds, and of the damage, if any."""
     found: list[int] = []
     try:
         for position, header in scan(CountingFile(log).read, start, len(log) if end is None else end):
@@ -56,7 +56,7 @@ def outcome(scan: Scan, log: bytes, start: int = 0, end: int | None = None) -> t
 
 
 @both_scans
-def test_each_batch_of_a_whole_log_is_found(scan: Scan) -> None:
+def test_each_batch_of_an_intact_log_is_found(scan: Scan) -> None:
     log, positions = log_of(0, 10, HEADER_SCAN_BLOCK_BYTES, 1, 2 * VERIFIED_SCAN_BLOCK_BYTES + 5, 0, 7)
     assert outcome(scan, log) == (positions[:-1], None)
 
@@ -69,7 +69,7 @@ def test_a_scan_may_begin_and_end_between_batches(scan: Scan) -> None:
 
 
 @both_scans
-def test_an_empty_log_is_whole(scan: Scan) -> None:
+def test_an_empty_log_is_intact(scan: Scan) -> None:
     assert outcome(scan, b"") == ([], None)
 
 
@@ -83,7 +83,7 @@ def test_a_log_cut_anywhere_is_good_up_to_its_last_whole_batch(scan: Scan, cut: 
 
 
 @both_scans
-def test_a_file_shorter_than_was_said_is_damaged_where_it_ends(scan: Scan) -> None:
+def test_a_file_shorter_than_expected_is_damaged_where_it_ends(scan: Scan) -> None:
     log, positions = log_of(5, 5)
     assert outcome(scan, log, 0, len(log) + 100) == (positions[:2], positions[2])
     assert outcome(scan_verified, log[:-3], 0, len(log)) == (positions[:1], positions[1])
@@ -153,7 +153,7 @@ def test_a_verified_scan_holds_one_block_and_reads_hardly_more_than_the_log() ->
     assert file.bytes_read <= 1.01 * len(log)
 
 
-def test_an_error_of_the_disk_comes_through() -> None:
+def test_a_disk_error_propagates() -> None:
     def broken(size: int, position: int) -> bytes:
         raise OSError(5, "Input/output error")
 

@@ -7,7 +7,7 @@ from walrusmq.protocol.records.varints import read_varint, varint
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.binary(max_size=3), st.binary(max_size=3))
-def test_every_int64_comes_back_with_the_place_where_it_ends(value: int, before: bytes, after: bytes) -> None:
+def test_every_int64_round_trips_with_its_end_position(value: int, before: bytes, after: bytes) -> None:
     encoded = varint(value)
     assert read_varint(before + encoded + after, len(before)) == (value, len(before + encoded))
 
@@ -28,7 +28,7 @@ def test_every_int64_comes_back_with_the_place_where_it_ends(value: int, before:
         (-(2**63), "ffffffffffffffffff01"),
     ],
 )
-def test_known_values_have_their_bytes(value: int, encoded: str) -> None:
+def test_known_values_encode_to_the_expected_bytes(value: int, encoded: str) -> None:
     assert varint(value).hex() == encoded
     assert read_varint(bytes.fromhex(encoded), 0) == (value, len(encoded) // 2)
 
@@ -44,6 +44,6 @@ def test_more_than_64_bits_are_refused(encoded: str) -> None:
 
 
 @pytest.mark.parametrize("size", range(10))
-def test_a_number_that_is_cut_off_is_an_index_error(size: int) -> None:
+def test_a_truncated_number_is_an_index_error(size: int) -> None:
     with pytest.raises(IndexError):
         read_varint(b"\xff" * size, 0)

@@ -30,7 +30,7 @@ def is_legacy(row: dict[str, Any]) -> bool:
 
 
 @vectors(lambda row: row["valid"] and not is_legacy(row))
-def test_a_batch_of_the_java_client_decodes_to_what_it_put_in(row: dict[str, Any]) -> None:
+def test_a_java_batch_decodes_to_the_expected_records(row: dict[str, Any]) -> None:
     data = bytes.fromhex(row["batch"])
     expected = row.get("batches") or [
         {key: value for key, value in row.items() if key not in ("name", "valid", "batch")}
@@ -42,7 +42,7 @@ def test_a_batch_of_the_java_client_decodes_to_what_it_put_in(row: dict[str, Any
 
 
 @vectors(lambda row: row["valid"] and not is_legacy(row))
-def test_a_batch_of_the_java_client_means_the_same_when_packed_again(row: dict[str, Any]) -> None:
+def test_a_java_batch_is_equivalent_after_reencoding(row: dict[str, Any]) -> None:
     for batch in decode_batches(bytes.fromhex(row["batch"])):
         header = batch.header
         again = decode_batch(
