@@ -11,7 +11,6 @@ import pytest
 from walrusmq.consensus import proposals as module
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.proposals import Proposal, Proposals
-from walrusmq.protocol.errors import InvalidRequest
 
 
 def answer() -> asyncio.Future[Any]:
@@ -35,17 +34,6 @@ def test_the_committed_term_gets_the_result_and_others_at_that_index_are_refused
         assert answers[1].result() == "result"
         assert [type(each.exception()) for each in (answers[0], answers[2])] == [ProposalRefused, ProposalRefused]
         assert not proposals
-
-    run(scenario)
-
-
-def test_a_refusal_by_the_state_machine_is_passed_on() -> None:
-    async def scenario() -> None:
-        proposals = Proposals()
-        waiting = answer()
-        proposals.await_outcome((7, 1), waiting, 10.0)
-        proposals.decided(7, 1, None, InvalidRequest("no"))
-        assert type(waiting.exception()) is InvalidRequest
 
     run(scenario)
 

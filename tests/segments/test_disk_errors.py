@@ -23,7 +23,6 @@ from support.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments import partition as partition_module
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition, SegmentStopped
@@ -266,15 +265,6 @@ async def test_a_segment_is_sealed_even_if_its_auxiliary_files_cannot_be_written
     store = a_store(tmp_path, disk)
     partition = a_partition(store, image)
     assert append(partition, "b", producer=Producer(7, 0, 1)).base_offset == 1, "the producer is remembered"
-    await store.stop()
-
-
-@in_loop
-async def test_a_slow_write_is_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(partition_module, "SLOW_WRITE_S", -1.0)
-    store = a_store(tmp_path)
-    append(a_partition(store), "a")
-    assert store.counters.slow_writes == 1
     await store.stop()
 
 

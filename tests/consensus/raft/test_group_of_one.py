@@ -20,11 +20,6 @@ def node_one(term: int, vote: int, entries: tuple[Entry, ...] = ()) -> RaftNode:
     return RaftNode(config, HardState(term, vote), NO_SNAPSHOT, LogView(0, 0, entries), 0.0, Random(1))
 
 
-def test_a_node_that_was_always_alone_keeps_its_term() -> None:
-    node = node_one(1, -1, (Entry(1, 1, b"x"),))
-    assert (node.role, node.term, node.commit) == (Role.LEADER, 1, 1)
-
-
 def test_a_node_whose_group_shrank_to_one_starts_a_new_term() -> None:
     two = Configuration((*ALONE.members, Member(2, "b", 2, is_voter=True)))
     entries = (

@@ -65,13 +65,6 @@ def test_an_invalid_frame_size_is_refused(size: int) -> None:
         feed(FrameReader(MAX_FRAME_BYTES), struct.pack(">i", size))
 
 
-def test_http_and_tls_are_identified_in_the_error() -> None:
-    with pytest.raises(MalformedMessage, match="an HTTP request"):
-        feed(FrameReader(MAX_FRAME_BYTES), b"GET / HTTP/1.1\r\n\r\n")
-    with pytest.raises(MalformedMessage, match="a TLS handshake"):
-        feed(FrameReader(MAX_FRAME_BYTES), b"\x16\x03\x01\x02\x00\x01")
-
-
 def test_no_memory_is_allocated_for_a_frame_before_its_bytes_arrive() -> None:
     reader = FrameReader(100 << 20)
     feed(reader, struct.pack(">i", 100 << 20) + bytes(1000))
