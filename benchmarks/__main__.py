@@ -1,8 +1,8 @@
 """Measure a Kafka-compatible broker with stock clients and plain sockets; print a table.
 
-Without ``--bootstrap`` a walrusmq is started for the purpose, in a temporary folder, with the defaults. Broker and
-client share the machine: give each a core (``--pin-broker 0 --pin-client 1``) before comparing anything.
-All figures take about a quarter of an hour, on a slow disk longer; ``--runs 1 --scale 0.1`` is done in two minutes.
+Without ``--bootstrap`` this starts walrusmq in a temporary folder, with default settings. Broker and client share the
+machine: give each a core (``--pin-broker 0 --pin-client 1``) before comparing anything. A full run takes about 15
+minutes, or longer on a slow disk; ``--runs 1 --scale 0.1`` takes two minutes.
 """
 
 from __future__ import annotations
@@ -23,13 +23,15 @@ from benchmarks.target import Target, own_broker
 
 def parse(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("--bootstrap", help="address of a broker that runs already")
-    parser.add_argument("--pid", type=int, help="its process, for CPU figures (Linux)")
-    parser.add_argument("--setting", action="append", default=[], metavar="NAME=VALUE", help="for our own broker")
+    parser.add_argument("--bootstrap", help="address of a running broker")
+    parser.add_argument("--pid", type=int, help="its process id, for CPU figures (Linux)")
+    parser.add_argument(
+        "--setting", action="append", default=[], metavar="NAME=VALUE", help="a setting for the broker that this starts"
+    )
     parser.add_argument("--only", default="", metavar="REGEX", help="figures whose name matches")
-    parser.add_argument("--runs", type=int, default=3, help="of each figure; the median counts (default 3)")
+    parser.add_argument("--runs", type=int, default=3, help="runs per figure; the median is reported (default 3)")
     parser.add_argument("--scale", type=float, default=1.0, help="shortens each run, e.g. 0.1 for a first look")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all figures there too")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write all figures to this file")
     parser.add_argument("--pin-broker", metavar="CPUS", help="CPU list for our own broker (taskset)")
     parser.add_argument("--pin-client", metavar="CPU", type=int, help="the CPU for this process")
     return parser.parse_args(arguments)
@@ -54,7 +56,7 @@ def main(arguments: list[str]) -> int:
     failed = 0
     with chosen_target(options) as target:
         print(f"{machine()}, {time.strftime('%Y-%m-%d')}, median of {options.runs}\n")
-        print("| figure | median | least to most of the first |\n|---|---|---|")
+        print("| figure | median | range of the first value |\n|---|---|---|")
         for benchmark in BENCHMARKS:
             if not re.search(options.only, benchmark.name) or (benchmark.needs_walrusmq and options.bootstrap):
                 continue

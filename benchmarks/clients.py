@@ -157,7 +157,7 @@ def target(bootstrap: str | None) -> Iterator[Target]:
 
 
 def text(size_bytes: int) -> bytes:
-    """Like a line of a log: some of it is new, and the rest repeats."""
+    """Text like a log line: part of it varies, and the rest repeats."""
     return random.randbytes(10).hex().encode().ljust(size_bytes, b"x")
 
 
@@ -203,9 +203,11 @@ def main(arguments: list[str]) -> None:
         default="equal",
         help="values of 100 bytes; keys, and values of 50 to 150 bytes; or one topic against 5,000",
     )
-    parser.add_argument("--bootstrap", help="address of a broker that runs already")
+    parser.add_argument("--bootstrap", help="address of a running broker")
     parser.add_argument("--records", type=int, default=300_000)
-    parser.add_argument("--runs", type=int, default=5, help="all clients take turns; the median counts (default 5)")
+    parser.add_argument(
+        "--runs", type=int, default=5, help="all clients take turns; the median is reported (default 5)"
+    )
     options = parser.parse_args(arguments)
     count = MANY_TOPICS if options.kind == "topics" else 1
     with target(options.bootstrap) as broker, new_topics(broker, count) as topics:

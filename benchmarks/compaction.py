@@ -1,6 +1,6 @@
-"""What becomes of many updates of a few keys in a compacted topic: ``python -m benchmarks.compaction``.
+"""Measure the compaction of many updates to a few keys: ``python -m benchmarks.compaction``.
 
-Starts a ``walrusmq`` in a temporary folder, has it take the updates, and then lets it compact them. Prints the topic's
+Starts a ``walrusmq`` in a temporary folder, sends it the updates, and then lets it compact them. Prints the topic's
 size before and after, the time and CPU time that took, and how long a small request took meanwhile.
 """
 
@@ -23,7 +23,7 @@ TOPIC = "updates"
 VALUE = b"v" * 100
 POLL_EACH = 1000
 LONGEST_S = 600.0
-#: Nothing happens for so long: all is compacted.
+#: Compaction is considered finished after this long without a change.
 QUIET_S = 3.0
 
 
@@ -31,7 +31,7 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.compaction", description=__doc__)
     parser.add_argument("--updates", type=int, default=10_000_000)
     parser.add_argument("--keys", type=int, default=1000)
-    parser.add_argument("--codec", default="lz4", help="the producer's (default lz4)")
+    parser.add_argument("--codec", default="lz4", help="the producer's codec (default lz4)")
     options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
@@ -53,12 +53,12 @@ def main(arguments: list[str]) -> int:
             sys.stderr.write(logged(folder))
         print(f"{options.updates} updates of {options.keys} keys: {before} bytes became {size_bytes(folder)}")
         print(f"in {ended_s - began_s:.1f} s, with {used_s:.1f} s of CPU time")
-        print(f"a small request took, before: {summary(quiet)}; meanwhile: {summary(busy)}")
+        print(f"latency of a small request, before: {summary(quiet)}; during: {summary(busy)}")
     return 0
 
 
 def produce(bootstrap: str, updates: int, keys: int, codec: str) -> None:
-    """Send all updates, the keys in turn, and return when they are acknowledged."""
+    """Send all updates, cycling through the keys, and return when they are acknowledged."""
     producer = Producer(
         {
             "bootstrap.servers": bootstrap,
@@ -82,14 +82,14 @@ def produce(bootstrap: str, updates: int, keys: int, codec: str) -> None:
 
 
 def compact(admin: AdminClient) -> None:
-    """Have the topic compacted from now on."""
+    """Enable compaction for the topic."""
     entry = ConfigEntry("cleanup.policy", "compact", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, TOPIC, incremental_configs=[entry])
     admin.incremental_alter_configs([resource])[resource].result(PATIENCE_S)
 
 
 def probe(bootstrap: str, seconds: float) -> list[float]:
-    """How long the topic's offsets took to be told, in seconds each, asked for all the time."""
+    """Request the topic's offsets continuously, and return each latency in seconds."""
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "probe"})
     took = []
     until_s = time.monotonic() + seconds
@@ -103,7 +103,7 @@ def probe(bootstrap: str, seconds: float) -> list[float]:
 
 
 def probe_until_settled(bootstrap: str, folder: Path) -> tuple[list[float], float]:
-    """As ``probe``, until the topic's size hasn't changed for a while; and when it last did."""
+    """Like ``probe``, until the topic's size stops changing. Also returns when it last changed."""
     took: list[float] = []
     last_bytes, changed_s = size_bytes(folder), time.monotonic()
     first_s = changed_s
@@ -114,7 +114,7 @@ def probe_until_settled(bootstrap: str, folder: Path) -> tuple[list[float], floa
             last_bytes, changed_s = now_bytes, time.monotonic()
         elif changed_s > first_s and time.monotonic() > changed_s + QUIET_S:
             return took, changed_s
-    raise SystemExit(f"nothing was settled after {LONGEST_S} s")
+    raise SystemExit(f"compaction hadn't finished after {LONGEST_S} s")
 
 
 def size_bytes(folder: Path) -> int:
@@ -123,7 +123,7 @@ def size_bytes(folder: Path) -> int:
 
 def summary(took: list[float]) -> str:
     quantiles = statistics.quantiles(took, n=100)
-    return f"median {quantiles[49] * 1000:.2f} ms, p99 {quantiles[98] * 1000:.2f} ms, most {max(took) * 1000:.1f} ms"
+    return f"median {quantiles[49] * 1000:.2f} ms, p99 {quantiles[98] * 1000:.2f} ms, max {max(took) * 1000:.1f} ms"
 
 
 if __name__ == "__main__":

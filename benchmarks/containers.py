@@ -36,7 +36,7 @@ def until(condition: Callable[[], object]) -> None:
 
 
 def live_nodes(bootstrap: str) -> int:
-    """How many nodes a client is told of. 0 if it gets no answer."""
+    """How many nodes a client sees. 0 if it gets no answer."""
     admin = AdminClient({"bootstrap.servers": bootstrap, **CLIENT_SETTINGS})
     try:
         return len(admin.list_topics(timeout=2).brokers)
@@ -101,7 +101,7 @@ class ContainerCluster(ExitStack):
         return node
 
     def wait_for_all(self) -> None:
-        """Return once every node tells clients of all nodes."""
+        """Return once every node lists all nodes."""
         until(lambda: all(live_nodes(node.get_bootstrap_server()) == len(self.nodes) for node in self.nodes))
 
 

@@ -1,4 +1,4 @@
-"""From the call that sends a record to the call that returns it, at a steady rate."""
+"""End-to-end latency at a steady rate, from sending a record to receiving it."""
 
 from __future__ import annotations
 
@@ -52,6 +52,6 @@ def end_to_end(target: Target, topic: str, count: int, rate_per_s: float) -> Fig
     receiver.join()
     consumer.close()
     if len(latencies_ns) < count:
-        raise RuntimeError(f"{len(latencies_ns)} of {count} records came")
+        raise RuntimeError(f"{len(latencies_ns)} of {count} records arrived")
     latencies_ns.sort()
     return {"p50_us": latencies_ns[count // 2] / 1000, "p99_us": latencies_ns[count * 99 // 100] / 1000}

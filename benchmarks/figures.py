@@ -28,13 +28,13 @@ END_TO_END_RATE_PER_S = 200.0
 ACKS_ALL = -1
 PARTITIONS = 4
 MANY_PARTITIONS = 2000
-#: The cost of a partition with so many segments is compared with that of one that has just begun.
+#: A partition with this many segments is compared with a new one.
 MANY_SEGMENTS = 500
 #: A batch of twice a segment's entries closes the segment at once.
 SEGMENT_ENTRIES = 2000
 
 
-#: Measures once; the number shortens the run.
+#: Measures once. The argument scales the length of the run.
 Measure = Callable[[Target, float], Figure]
 
 
@@ -89,7 +89,7 @@ def _beside_partitions(target: Target, scale: float) -> Figure:
 
 
 def _after_segments(segments: int) -> Measure:
-    """One-record requests to a partition with a chain of so many sealed segments."""
+    """One-record requests to a partition with a chain of this many sealed segments."""
 
     def measure(target: Target, scale: float) -> Figure:
         with _chain(target, segments) as topic:
@@ -111,7 +111,7 @@ def _fetch_from_chain(part: float) -> Measure:
 
 @contextlib.contextmanager
 def _chain(target: Target, segments: int) -> Iterator[str]:
-    """A topic whose partition has so many sealed segments behind it."""
+    """Create a topic whose partition has this many sealed segments."""
     with target.topic(configs={"walrus.segment.entries": str(SEGMENT_ENTRIES)}) as topic:
         if segments:
             batch = 2 * SEGMENT_ENTRIES
@@ -125,7 +125,7 @@ def _starting(partitions: int) -> Measure:
 
 
 def _on_nodes(measure: Callable[[float], Figure]) -> Measure:
-    """Nodes of its own, whatever else is measured."""
+    """Wrap a benchmark that starts its own nodes, regardless of the target."""
     return lambda target, scale: measure(scale)
 
 

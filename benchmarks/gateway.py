@@ -1,7 +1,7 @@
-"""Throughput through a gateway, beside that of direct connections: ``python -m benchmarks.gateway``.
+"""Throughput through a gateway, compared with direct connections: ``python -m benchmarks.gateway``.
 
 Three nodes run on this machine. The gateway is on a node that leads none of the partitions, so everything takes the
-extra hop. Both ways take turns, and each figure is the median of its rounds.
+extra hop. The two routes alternate, and each figure is the median of its rounds.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""A member of a consumer group over a plain socket: it joins, syncs, beats, and rejoins when told to.
+"""A member of a consumer group over a plain socket: it joins, syncs, sends heartbeats, and rejoins when told to.
 
-One request is in flight at a time. Nothing but the protocol costs the client anything, so that a process can be
-thousands of members.
+One request is in flight at a time. Members are cheap, so one process can run thousands.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ def frame(request: Any, version: int) -> bytes:
 
 
 class Connection(asyncio.Protocol):
-    """Sends a frame, and gives its answer's frame; one at a time."""
+    """Exchanges frames with a broker, one at a time."""
 
     def __init__(self) -> None:
         self._received = bytearray()
@@ -79,7 +78,7 @@ class Connection(asyncio.Protocol):
             self._answer.set_exception(error or ConnectionError("the broker closed the connection"))
 
     async def exchange(self, request_frame: bytes) -> bytes:
-        """Send a frame, and return the answer's, with its size in front."""
+        """Send a frame, and return the response frame with its size prefix."""
         self._answer = answer = asyncio.get_running_loop().create_future()
         self._transport.write(request_frame)
         return await answer
@@ -107,7 +106,7 @@ class Member:
         self.generation = -1
         self.is_stable = False
         self.group_size = 0
-        """Of how many members a leader was told; 0 for all others."""
+        """The member count if this is the leader, otherwise 0."""
         self._connection = connection
         self._heartbeat = b""
 
@@ -125,7 +124,7 @@ class Member:
                 raise RuntimeError(f"SyncGroup was answered with error {synced.error_code}")
 
     async def beat(self) -> bool:
-        """Send a heartbeat; False if the group is rebalancing. Raises RuntimeError where it is refused otherwise."""
+        """Send a heartbeat; False if the group is rebalancing. Raises RuntimeError on any other error."""
         received = await self._connection.exchange(self._heartbeat)
         error = int.from_bytes(received[HEARTBEAT_ERROR_AT : HEARTBEAT_ERROR_AT + 2], "big", signed=True)
         if error not in (ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.ILLEGAL_GENERATION):
@@ -133,7 +132,7 @@ class Member:
         return error == ErrorCode.NONE
 
     def close(self) -> None:
-        """Go without a word."""
+        """Disconnect without leaving the group."""
         self._connection.close()
 
     async def _joined(self) -> JoinGroupResponse:

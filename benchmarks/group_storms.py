@@ -1,4 +1,4 @@
-"""What groups cost: two hundred members that join one group at once, and thousands of groups that only beat."""
+"""The cost of groups: 200 members joining one group at once, and thousands of groups that only send heartbeats."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ STORM_HEARTBEAT_S = 0.3
 QUIET_GROUPS = 5000
 QUIET_HEARTBEAT_S = 3.0
 QUIET_PERIODS = 5
-#: A shorter run still shows something with so many.
+#: The minimum for a scaled-down run to be meaningful.
 FEWEST = 10
-#: Members that connect or join side by side, and groups that are deleted by one request.
+#: How many members connect or join concurrently, and how many groups one request deletes.
 AT_ONCE = 100
 FIND_VERSION = 4
 DELETE_VERSION = 2
@@ -40,7 +40,7 @@ def storm(target: Target, scale: float) -> Figure:
 
 
 def quiet_groups(target: Target, scale: float) -> Figure:
-    """Groups of one member each whose members beat: the CPU of that."""
+    """The CPU cost of heartbeats from many single-member groups."""
     return asyncio.run(_quiet_groups(target, max(int(QUIET_GROUPS * scale), FEWEST), max(QUIET_PERIODS * scale, 1.0)))
 
 
@@ -93,7 +93,7 @@ async def _join_and_beat(member: Member, after_s: float) -> None:
 
 
 async def _beat(member: Member, phase: float) -> None:
-    """Beat for ever, beginning after that part of a period, so that the groups don't all beat at once."""
+    """Send heartbeats forever. The first is delayed by a fraction of the period, to stagger the groups."""
     await asyncio.sleep(phase * QUIET_HEARTBEAT_S)
     while True:
         if not await member.beat():
@@ -102,7 +102,7 @@ async def _beat(member: Member, phase: float) -> None:
 
 
 async def _all_stable(members: Sequence[Member]) -> None:
-    """Until one generation has all members, and each of them its assignment."""
+    """Wait until all members are in one generation and have their assignments."""
     while not (  # noqa: ASYNC110
         all(member.is_stable for member in members)
         and len({member.generation for member in members}) == 1
@@ -112,7 +112,7 @@ async def _all_stable(members: Sequence[Member]) -> None:
 
 
 async def _bounded(condition: Coroutine[Any, Any, None], lives: Sequence[asyncio.Task[None]]) -> None:
-    """Wait for a condition while members live, which they do for ever. Raises what a member failed with."""
+    """Wait for a condition while the members run. If a member fails, raise its error."""
     waiting = asyncio.create_task(condition)
     done, _ = await asyncio.wait([waiting, *lives], timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
     if waiting not in done:
@@ -143,7 +143,7 @@ async def _members(target: Target, group_ids: Sequence[str]) -> list[Member]:
 
 
 async def _end(target: Target, lives: Sequence[asyncio.Task[None]], members: Sequence[Member]) -> None:
-    """Have the members leave, and delete their groups: later figures are measured without them."""
+    """Remove the members and their groups, so that they don't affect later figures."""
     for life in lives:
         life.cancel()
     await asyncio.gather(*lives, return_exceptions=True)
@@ -165,6 +165,6 @@ def _slices(items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
 
 
 def _allow_connections() -> None:
-    """Raise this process's limit of open files as far as it may."""
+    """Raise this process's open-file limit as far as allowed."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

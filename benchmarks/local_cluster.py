@@ -1,4 +1,4 @@
-"""Three nodes on this machine, in processes and folders of their own, with the defaults."""
+"""Three local nodes with default settings, each with its own process and folder."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NODES = 3
 
 
 class LocalNode:
-    """A data folder, and the process that serves it while it is up. It keeps its addresses from its first start on."""
+    """A data folder, and the process that serves it while it is up. It keeps its addresses across restarts."""
 
     def __init__(self, folder: Path, settings: dict[str, str], program: Sequence[str] = ()) -> None:
         folder.mkdir()
@@ -31,7 +31,7 @@ class LocalNode:
         self._process: subprocess.Popen[bytes]
 
     def start(self) -> float:
-        """Start the process; gives the seconds from its spawn until it serves."""
+        """Start the process, and return the seconds until it was ready."""
         began = time.perf_counter()
         ready = self.folder / "ready"
         ready.unlink(missing_ok=True)
@@ -45,14 +45,14 @@ class LocalNode:
         return took_s
 
     def stop(self) -> None:
-        """End it in an orderly way."""
+        """Shut down gracefully."""
         self._process.terminate()
         if self._process.wait(PATIENCE_S):
             sys.stderr.write(logged(self.folder))
 
     def create(self, topics: list[NewTopic]) -> None:
         """Create topics through this node."""
-        target = self.target  # the client lives as long as it
+        target = self.target  # keeps its client alive
         made = target.admin.create_topics(topics, operation_timeout=PATIENCE_S, request_timeout=PATIENCE_S)
         for future in made.values():
             future.result(PATIENCE_S)
@@ -69,13 +69,13 @@ class LocalNode:
 
     @property
     def target(self) -> Target:
-        """It alone, as what is measured."""
+        """This node as a benchmark target."""
         return Target(self._settings["listen"], self._process.pid)
 
 
 @contextlib.contextmanager
 def local_cluster(program: Sequence[str] = (), settings: dict[str, str] | None = None) -> Iterator[list[LocalNode]]:
-    """Nodes that all vote. ``program`` stands in for ``walrusmq``."""
+    """Start a cluster in which every node votes. ``program`` stands in for ``walrusmq``."""
     with tempfile.TemporaryDirectory() as name:
         nodes: list[LocalNode] = []
         try:
@@ -92,7 +92,7 @@ def local_cluster(program: Sequence[str] = (), settings: dict[str, str] | None =
 
 
 async def _wait_for_votes(target: Target) -> None:
-    """Until all nodes vote."""
+    """Wait until all nodes are voters."""
     partition = RequestedPartition(partition_index=0)
     request = DescribeQuorumRequest(topics=[RequestedTopic(topic_name="__cluster_metadata", partitions=[partition])])
     deadline = time.monotonic() + PATIENCE_S

@@ -1,4 +1,4 @@
-"""What three nodes do with metadata: commands that a majority syncs, topics by the thousand, an image that is large."""
+"""Metadata performance on three nodes: replicated commands, thousands of topics, and a large image."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ MANY_PARTITIONS = 20_000
 PARTITIONS_PER_TOPIC = 1000
 COMMAND_SECONDS = 5.0
 SETTLE_S = 3.0
-"""What a start leaves to be done is done by then."""
+"""Background work after a start finishes within this time."""
 IDLE_SECONDS = 10.0
 RETENTIONS_MS = (1_000_000, 2_000_000)
 
 
 class Alternating(OneInFlight):
-    """Sends two requests in turn: each of them changes what the other one has set."""
+    """Alternates between two requests. Each overwrites the other's setting."""
 
     def __init__(self, requests: tuple[Request, Request], latencies_ns: list[int]) -> None:
         super().__init__(requests[0], latencies_ns)
@@ -37,7 +37,7 @@ class Alternating(OneInFlight):
 
 
 def commands(scale: float) -> Figure:
-    """Settings altered by 64 concurrent callers, each a topic of its own, through all nodes alike."""
+    """Config changes from 64 concurrent callers, each with its own topic, spread evenly over the nodes."""
     with local_cluster() as nodes:
         names = [f"topic-{number}" for number in range(CALLERS)]
         nodes[0].create([NewTopic(name, 1, 1) for name in names])

@@ -1,7 +1,7 @@
-"""The same request again and again over plain sockets, one in flight on each of some connections.
+"""Repeats a request over plain sockets, with one in flight per connection.
 
-No client library stands between: what is timed is the broker and as little Python as an asyncio protocol needs.
-Where ``client_busy`` nears 1, this driver was the limit, not the broker.
+There is no client library, so this times only the broker and a minimal asyncio protocol. If ``client_busy`` is near 1,
+the driver was the bottleneck.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ SIZE_BYTES = 4
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A whole frame, and where its answer's frame has the error code (an int16, 0 is success)."""
+    """A request frame, and the position of the error code in its response (an int16; 0 is success)."""
 
     frame: bytes
     error_at: int
 
 
 class OneInFlight(asyncio.Protocol):
-    """Sends a request, and again after each answer, noting how long each took."""
+    """Resends a request after each response, and records the latencies."""
 
     def __init__(self, request: Request, latencies_ns: list[int]) -> None:
         self._request = request
@@ -48,7 +48,7 @@ class OneInFlight(asyncio.Protocol):
         self._transport.write(self._request.frame)
 
     def stop(self) -> None:
-        """Finish after the answer that is awaited."""
+        """Stop after the pending response."""
         self._is_stopping = True
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""What a process uses: CPU seconds of all its threads and children, and resident memory. From /proc, so Linux only."""
+"""A process's CPU time, including threads and children, and its resident memory. Uses /proc, so Linux only."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def resident_mb(pid: int) -> float:
 
 @dataclass(slots=True)
 class Usage:
-    """CPU seconds of the broker and of this process over a stretch of time; the broker's are None if unknown."""
+    """CPU seconds of the broker and of this process over an interval; the broker's are None if unknown."""
 
     wall_s: float
     client_s: float
@@ -35,7 +35,7 @@ class Usage:
 
 
 class Meter:
-    """Takes the usage between ``start`` and ``stop``."""
+    """Measures the usage between ``start`` and ``stop``."""
 
     def __init__(self, broker_pid: int | None) -> None:
         self._pid = broker_pid
@@ -44,7 +44,7 @@ class Meter:
         self._broker_s = 0.0
 
     def start(self) -> None:
-        """Begin, or begin anew."""
+        """Start or restart the measurement."""
         self._began_s, self._client_s = time.perf_counter(), time.process_time()
         self._broker_s = cpu_s(self._pid) if self._pid else 0.0
 

@@ -44,7 +44,7 @@ UNITS = {
 
 
 def summarise(runs: Sequence[Figure]) -> dict[str, list[float]]:
-    """Median, least and most of each value over the runs; what no run could measure is left out."""
+    """The median, minimum and maximum of each value. Values that no run measured are left out."""
     summary = {}
     for key in runs[0]:
         values = [value for run in runs if (value := run[key]) is not None]
@@ -54,12 +54,12 @@ def summarise(runs: Sequence[Figure]) -> dict[str, list[float]]:
 
 
 def number(value: float) -> str:
-    """Three digits that count."""
+    """Format with three significant digits."""
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
 
 def row(name: str, summary: dict[str, list[float]]) -> str:
-    """One line of a markdown table: the medians, with least and most of the first value."""
+    """One line of a markdown table: the medians, with the range of the first value."""
     first = next(iter(summary))
     cells = [f"{number(values[0])} {UNITS[key]}" for key, values in summary.items()]
     spread = f"{number(summary[first][1])} to {number(summary[first][2])}"
@@ -67,7 +67,7 @@ def row(name: str, summary: dict[str, list[float]]) -> str:
 
 
 def machine() -> str:
-    """One line about where the figures come from."""
+    """Describe this machine in one line."""
     cpu = platform.processor() or platform.machine()
     for line in Path("/proc/cpuinfo").read_text().splitlines() if Path("/proc/cpuinfo").exists() else ():
         if line.startswith("model name"):
@@ -77,5 +77,5 @@ def machine() -> str:
 
 
 def write_json(path: Path, bootstrap: str, figures: dict[str, dict[str, list[float]]]) -> None:
-    """All figures with their median, least and most."""
+    """Write all figures with their median, minimum and maximum."""
     path.write_text(json.dumps({"machine": machine(), "bootstrap": bootstrap, "figures": figures}, indent=2) + "\n")

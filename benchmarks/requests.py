@@ -1,7 +1,7 @@
 """The requests that ``one_in_flight`` repeats: produce one record, fetch from one offset, alter a topic's setting.
 
-Their versions are the newest before the flexible ones: every broker since Kafka 2.4 has them, and the error code of
-the answer stands at a place that only the topic's name moves.
+They use the last non-flexible versions, which every broker since Kafka 2.4 supports. In those, the position of the
+response's error code depends only on the topic name.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def produce_one(topic: str, partition: int, acks: int) -> Request:
 
 
 def fetch_at(topic: str, offset: int) -> Request:
-    """A Fetch request for what stands at ``offset`` of partition 0."""
+    """A Fetch request for ``offset`` of partition 0."""
     partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
     topics = [FetchTopic(topic=topic, partitions=[partition])]
     body = FetchRequest(max_wait_ms=500, min_bytes=1, max_bytes=FETCH_BYTES, topics=topics)

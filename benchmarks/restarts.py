@@ -1,4 +1,4 @@
-"""What clients notice while each node in turn is restarted in an orderly way."""
+"""What clients see during a graceful rolling restart."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PARTITIONS = 6
 MEMBERS = 3
 RATE_PER_S = 600
 CALM_S = 3.0
-"""Before the first restart, and after each."""
+"""The pause before the first restart, and after each one."""
 COMMIT_S = 0.05
 COORDINATOR_MOVED = (
     KafkaError.NOT_COORDINATOR,
@@ -30,17 +30,17 @@ COORDINATOR_MOVED = (
 
 
 class Traffic:
-    """A producer and a consumer group that go on until they are told to stop."""
+    """A producer and a consumer group that run until stopped."""
 
     def __init__(self, bootstrap: str) -> None:
         self._bootstrap = bootstrap
         self._is_over = threading.Event()
         self._has_sent_all = threading.Event()
         self.acknowledged: dict[int, list[float]] = defaultdict(list)
-        """By partition: when each record was."""
+        """When each record was acknowledged, by partition."""
         self.received: dict[int, list[float]] = defaultdict(list)
         self.commits_s: list[float] = []
-        """How long each took."""
+        """The duration of each commit."""
         self.stored: set[bytes] = set()
         self.read: set[bytes] = set()
 
@@ -91,7 +91,7 @@ class Traffic:
         consumer.close()
 
     def stop(self) -> None:
-        """Send no more."""
+        """Stop sending."""
         self._is_over.set()
 
 

@@ -1,4 +1,4 @@
-"""What producers notice of rollovers: the longest gap between acknowledgements, and the throughput beside them."""
+"""How rollovers affect producers: the longest gap between acknowledgements, and throughput."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from walrusmq.client import Admin
 TOPIC = "rolling"
 ROLLOVERS = 100
 FIRST_ROLLOVERS = 10
-"""Before those that count: until then clients connect to each node, and Java compiles."""
+"""Warm-up rollovers, during which clients connect to each node and the JVM compiles."""
 RATE_PER_S = 1000
 SEGMENT_ENTRIES = 150
 """A segment is sealed at once when it has twice as many."""
@@ -42,13 +42,13 @@ KAFKA_CLIENTS = "4.4.0"
 JAVA = Path(__file__).parent / "java"
 
 Acknowledged = tuple[float, int]
-"""When an acknowledgement came, in seconds, and the offset that it gave."""
+"""An acknowledgement's arrival time in seconds, and its offset."""
 Send = Callable[[str, int], list[Acknowledged]]
-"""Sends so many records to `TOPIC`, each in a request of its own, at `RATE_PER_S`."""
+"""Sends this many records to `TOPIC`, one per request, at `RATE_PER_S`."""
 
 
 def gaps_with(send: Send) -> Callable[[float], Figure]:
-    """The longest gap between acknowledgements round each rollover, on three nodes."""
+    """The longest gap between acknowledgements around each rollover, on three nodes."""
 
     def measure(scale: float) -> Figure:
         with local_cluster() as nodes:
@@ -67,9 +67,7 @@ def gaps_with(send: Send) -> Callable[[float], Figure]:
 
 
 def longest_gaps(acknowledged: Sequence[Acknowledged], first_offsets: Sequence[int]) -> list[float]:
-    """For each of these offsets the longest time without an acknowledgement, from half a segment before it to half one
-    after it.
-    """
+    """The longest gap between acknowledgements within half a segment of each of these offsets."""
     by_offset = sorted((offset, at_s) for at_s, offset in acknowledged)
     found = []
     for offset in first_offsets:
@@ -81,7 +79,7 @@ def longest_gaps(acknowledged: Sequence[Acknowledged], first_offsets: Sequence[i
 
 
 def send_with_librdkafka(bootstrap: str, count: int) -> list[Acknowledged]:
-    """With confluent-kafka and its defaults, besides ``linger.ms``."""
+    """Send with confluent-kafka and its defaults, except for ``linger.ms``."""
     acknowledged: list[Acknowledged] = []
 
     def delivered(error: KafkaError | None, message: Message) -> None:
@@ -104,7 +102,7 @@ def send_with_librdkafka(bootstrap: str, count: int) -> list[Acknowledged]:
 
 
 def send_with_java(bootstrap: str, count: int) -> list[Acknowledged]:
-    """With Apache Kafka's own client. Needs a JDK and Maven, which fetches the client."""
+    """Send with Apache Kafka's own client. Needs a JDK and Maven, which fetches the client."""
     with tempfile.TemporaryDirectory() as libraries:
         fetch = ["mvn", "-q", "-B", f"-Dkafka.version={KAFKA_CLIENTS}", f"-DoutputDirectory={libraries}"]
         subprocess.run([*fetch, "dependency:copy-dependencies"], cwd=JAVA, check=True)
@@ -119,7 +117,7 @@ def send_with_java(bootstrap: str, count: int) -> list[Acknowledged]:
 def rolling_throughput(scale: float) -> Figure:
     """Bulk produce to one partition while its leader changes every second, compared with a leader that stays.
 
-    They take turns, since fresh memory and disks make the same work cost more from one minute to the next.
+    The two cases alternate, because the cost of fresh memory and disk space varies from minute to minute.
     """
     with local_cluster() as nodes:
         _create(nodes[0], NO_ROLLOVERS)

@@ -1,4 +1,4 @@
-"""From the spawn of ``walrusmq serve`` to a client's first answer, and what the idle process then holds."""
+"""The time from spawning ``walrusmq serve`` to its first response, and its idle memory."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 METADATA_KEY = 3
 METADATA_VERSION = 8
 IDLE_S = 5.0
-#: Below those that systems choose.
+#: Below the ephemeral port range.
 PORTS = range(19_092, 32_768)
 
 
 def start_figure(partitions: int) -> Figure:
-    """Start on a data folder with so many empty partitions, after an orderly stop."""
+    """Start on a data folder with this many empty partitions, after a clean shutdown."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         address = f"127.0.0.1:{_free_port()}"
@@ -50,7 +50,7 @@ def start_figure(partitions: int) -> Figure:
 
 
 def _free_port() -> int:
-    """One that the node doesn't get for its other listeners, whose ports the system chooses, before it opens this."""
+    """A free port outside the ephemeral range, so that the node's other listeners can't take it first."""
     with socket.socket() as probe:
         for port in PORTS:
             with contextlib.suppress(OSError):

@@ -1,4 +1,4 @@
-"""The broker that is measured: one that runs already, or a ``walrusmq`` started for the purpose."""
+"""The broker under test: one that is already running, or a ``walrusmq`` started for the run."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from confluent_kafka.cimpl import NewTopic
 PATIENCE_S = 30.0
 POLL_S = 0.002
 LOG_NAME = "broker.log"
-#: Of a topic with thousands of partitions these are the ones that are measured.
+#: Only this many partitions of a large topic are measured.
 MAX_ASKED_PARTITIONS = 4
 
 
 @dataclass(slots=True)
 class Target:
-    """A broker's address and, where its CPU and memory are to be measured, its process."""
+    """A broker's address, and its process id if CPU and memory are measured."""
 
     bootstrap: str
     pid: int | None
@@ -39,7 +39,7 @@ class Target:
 
     @contextlib.contextmanager
     def topic(self, partitions: int = 1, configs: Mapping[str, str] | None = None) -> Iterator[str]:
-        """A new topic with one replica whose partitions answer, deleted at the end."""
+        """Create a topic with one replica, wait until it is usable, and delete it afterwards."""
         name = f"benchmark-{time.time_ns():x}-{next(self._numbers)}"
         new = NewTopic(name, partitions, 1, config=dict(configs or {}))
         self.admin.create_topics([new], request_timeout=PATIENCE_S)[name].result(PATIENCE_S)
@@ -50,7 +50,7 @@ class Target:
             self.admin.delete_topics([name], request_timeout=PATIENCE_S)[name].result(PATIENCE_S)
 
     def _wait_led(self, topic: str, partitions: int) -> None:
-        """Kafka answers that a topic is created before its leaders know of it: ask them until they do."""
+        """Poll until the leaders know the topic. Kafka confirms its creation before they do."""
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "benchmark"})
         deadline = time.monotonic() + PATIENCE_S
         for index in range(min(partitions, MAX_ASKED_PARTITIONS)):
@@ -66,7 +66,7 @@ class Target:
 
 
 def serve_command(folder: Path, settings: Mapping[str, str]) -> list[str]:
-    """The command for a ``walrusmq`` on free ports with its data in ``folder``, which logs what is amiss."""
+    """The command for a ``walrusmq`` on free ports with its data in ``folder``. It logs only problems."""
     addresses = dict.fromkeys(("listen", "internal.listen", "http.listen"), "127.0.0.1:0")
     places = {"data.dir": str(folder / "data"), "ready.file": str(folder / "ready"), "log.level": "warning"}
     everything = {**places, **addresses, **settings}
@@ -75,13 +75,13 @@ def serve_command(folder: Path, settings: Mapping[str, str]) -> list[str]:
 
 
 def spawn(command: Sequence[str], folder: Path) -> subprocess.Popen[bytes]:
-    """Start a broker whose log lines go to a file in ``folder``, not between the lines of the table."""
+    """Start a broker that logs to a file in ``folder``, to keep its output out of the table."""
     with (folder / LOG_NAME).open("ab") as log:
         return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=log)
 
 
 def logged(folder: Path) -> str:
-    """What the brokers that were spawned with ``folder`` had to say."""
+    """The log of the brokers that were spawned with ``folder``."""
     return (folder / LOG_NAME).read_text(errors="replace")
 
 
@@ -104,7 +104,7 @@ def own_broker(settings: Mapping[str, str], prefix: Sequence[str] = ()) -> Itera
 
 
 def wait_ready(process: subprocess.Popen[bytes], ready: Path) -> dict[str, object]:
-    """What the ready file says, once it stands. Raises SystemExit where it never does."""
+    """Wait for the ready file, and return its content. Raises SystemExit if it never appears."""
     deadline = time.monotonic() + PATIENCE_S
     while not ready.exists() or not ready.stat().st_size:
         if process.poll() is not None or time.monotonic() > deadline:

@@ -67,7 +67,7 @@ def consume(target: Target, topic: str, count: int, settings: dict[str, Any]) ->
     deadline = time.monotonic() + TIMEOUT_S
     while got < count:
         if time.monotonic() > deadline:
-            raise RuntimeError(f"{got} of {count} records came")
+            raise RuntimeError(f"{got} of {count} records arrived")
         messages = consumer.consume(CONSUMED_AT_ONCE, 1.0)
         got += len(messages)
         received_bytes += sum(len(message.value() or b"") for message in messages)

@@ -1,6 +1,6 @@
-"""What it costs to watch a node with 2,000 partitions: ``python -m benchmarks.watching``.
+"""The cost of monitoring a node with 2,000 partitions: ``python -m benchmarks.watching``.
 
-All partitions get records between two looks, and a consumer group is behind in all of them.
+All partitions get records between two samples, and a consumer group is behind in all of them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SCRAPE_INTERVAL_S = 15
 
 async def measure(node: Node) -> None:
     def write() -> None:
-        """In one turn of the event loop, so that the next look finds all partitions changed."""
+        """Write in one turn of the event loop, so that the next sample finds all partitions changed."""
         now_ms = node.clock.now_ms()
         batch = encode_batch([Record(0, now_ms, None, b"x")])
         for topic in TOPICS:
@@ -32,7 +32,7 @@ async def measure(node: Node) -> None:
                 node.led.find(topic, index, -1).append(memoryview(bytearray(batch)), now_ms)
 
     async def cpu_s(look: Callable[[], Awaitable[object]]) -> float:
-        """The mean of a look. The first is left out, since it imports code."""
+        """The mean CPU time of a sample. The first is left out, since it imports code."""
         taken = []
         for _ in range(ROUNDS + 1):
             write()
@@ -59,7 +59,7 @@ async def measure(node: Node) -> None:
     events, viewer = await get("/live")
     watched_s = await cpu_s(lambda: events.readuntil(b"\n\n"))
     viewer.close()
-    print(f"an open page: {watched_s - idle_s:.2%} of a core, beside {idle_s:.2%} without it")
+    print(f"an open page: {watched_s - idle_s:.2%} of a core, against {idle_s:.2%} without it")
 
 
 async def main() -> None:

@@ -20,7 +20,7 @@ from walrusmq.segments.files import Files
 FORMAT_VERSION = 1
 #: The id of the first node of a cluster, where none is given.
 FIRST_NODE_ID = 1
-#: A node.json is tiny: more than this isn't ours.
+#: A real node.json is tiny, so a larger file isn't ours.
 MAX_IDENTITY_BYTES = 1 << 16
 
 LOCK_NAME = "lock"

@@ -115,7 +115,7 @@ def provide_cluster_metrics(
 
 
 def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | None]) -> None:
-    """Have scrapes show the gateway's metrics. They have no series on a node without one."""
+    """Register the gateway's metrics. They have no series on a node without one."""
 
     def read(metric: Metric) -> Reading:
         present = gateway()
@@ -142,7 +142,7 @@ def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> 
 
 
 class Census:
-    """The metrics that take a walk over all segments or groups. It is taken before each scrape, in turns."""
+    """The metrics that need a pass over all segments or groups. They are collected in slices before each scrape."""
 
     def __init__(self, node: Services, coordinator: Callable[[], GroupCoordinator | None]) -> None:
         self._node = node

@@ -1,4 +1,4 @@
-"""What a node shows of itself: probes, metrics, the overview and the slow-request log.
+"""A node's monitoring: probes, metrics, the overview and the slow-request log.
 
 Each part is loaded on first use, so it costs nothing until somebody looks.
 """
@@ -94,7 +94,7 @@ class NodePages:
         return Tracer(self._listener, self._dispatcher, self._services.store.counters.synced_s)
 
     async def _before_scrape(self) -> None:
-        """The first scrape starts the measurements that cost something. A node that nobody scrapes is spared them."""
+        """Start the costly measurements on the first scrape, so that a node that is never scraped avoids them."""
         if self._life.is_stopping:
             return
         if self._census is None:

@@ -17,7 +17,7 @@ logger = logging.getLogger("walrusmq.metadata")
 
 LOOK_FOR_LEADER_S = 0.05
 MAX_FORWARDED_PROPOSALS = 10_000
-"""The most commands that may wait for a leader to take them."""
+"""The limit on commands waiting for a leader to take them."""
 
 
 class Peers(Protocol):
@@ -33,7 +33,7 @@ class Peers(Protocol):
 
 
 class Taker(Protocol):
-    """The member that was asked."""
+    """The local member, which receives the proposals."""
 
     @property
     def leader(self) -> int:
@@ -41,7 +41,7 @@ class Taker(Protocol):
         ...
 
     def refusal(self, command: bytes) -> KafkaError | None:
-        """Why the member refuses the command from anybody. None if it doesn't."""
+        """Why the member would refuse the command from any sender, or None."""
         ...
 
     def takes(self, command: bytes, answer: asyncio.Future[Any]) -> bool:

@@ -182,7 +182,7 @@ class DurableLog:
             del self._first_indexes[0]
 
     def close(self) -> None:
-        """Close the file. Nothing is lost without it."""
+        """Close the file. Skipping this loses no data."""
         if self._fd >= 0:
             self._files.close(self._fd)
             self._fd = -1

@@ -57,7 +57,7 @@ RETRY_DISK_S = 0.25
 """How long until a failed disk is retried while other nodes wait for it."""
 EXPIRY_EVERY_S = 0.05
 MAX_INBOX_MESSAGES = 10_000
-"""The most messages from other members that may wait. Raft resends what is dropped."""
+"""The limit on queued messages from other members. Raft resends what is dropped."""
 
 
 def alone(node_id: int = 1) -> RaftConfig:
@@ -213,7 +213,7 @@ class MetadataLog:
 
         The future returns the result of applying the command here, once a majority has it on stable storage, or the
         KafkaError by which the state machine refused it. It may also raise CommandTooLarge, TooManyProposals,
-        LogNotRunning, NoController and ProposalRefused (it takes no effect), ProposalUncertain. May be called while a
+        LogNotRunning, NoController and ProposalRefused (it has no effect), ProposalUncertain. May be called while a
         command is applied: that command is finished first.
         """
         answer = asyncio.get_running_loop().create_future()
@@ -290,7 +290,7 @@ class MetadataLog:
         self._wake.set()
 
     def refusal(self, command: bytes) -> KafkaError | None:
-        """The error that refuses the command from anybody. None if there is none."""
+        """Why this node would refuse the command from any sender, or None."""
         if self.failure is not None:
             return LogNotRunning(f"the metadata log can't be applied any more: {self.failure}")
         if not self._is_running:
@@ -328,7 +328,7 @@ class MetadataLog:
             await asyncio.wait([self._persisting])
 
     def _set_timer(self) -> None:
-        """A single node only waits for proposals."""
+        """Schedule the next tick. A single node needs none: it only waits for proposals."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

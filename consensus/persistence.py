@@ -70,7 +70,7 @@ class PersistQueue:
         return is_refused or any(ready.snapshot is not None for ready in self._readies)
 
     def add(self, ready: Ready) -> None:
-        """Add one after all others."""
+        """Queue a Ready."""
         if ready.must_persist or ready.messages_after:
             self._readies.append(ready)
 
@@ -82,5 +82,5 @@ class PersistQueue:
         return gathered
 
     def put_back(self, gathered: Gathered) -> None:
-        """Put it back in front of all others, because the disk failed."""
+        """Requeue the Readies at the front, because the disk failed."""
         self._refused = gathered

@@ -12,13 +12,13 @@ from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain, TooMan
 from walrusmq.protocol.errors import KafkaError
 
 MAX_WAITING_PROPOSALS = 10_000
-"""The most proposals that may wait. This is enough for 1,000 connections that create ten topics each."""
+"""The limit on queued proposals. This is enough for 1,000 connections that create ten topics each."""
 MAX_WAITING_BYTES = 64 << 20
 """The same limit in bytes, so that large commands can't fill the memory."""
 MAX_ROUND_BYTES = 4 << 20
-"""The most bytes in one sync, so that no proposal waits long for those before it."""
+"""The limit on bytes in one sync, so that no proposal waits long for those before it."""
 MAX_UNDECIDED_PROPOSALS = 10_000
-"""The most uncommitted proposals. Others wait until some are committed or time out."""
+"""The limit on uncommitted proposals. Others wait until some are committed or time out."""
 MAX_REMEMBERED_OUTCOMES = 20_000
 """How many recent outcomes are kept while a forwarded proposal waits to learn its position."""
 
@@ -50,7 +50,7 @@ class _Outcome(NamedTuple):
 
 
 class Proposals:
-    """Used on one event loop."""
+    """Tracks proposals until their outcome is known. Used on one event loop."""
 
     def __init__(self) -> None:
         self._waiting: deque[Proposal] = deque()
@@ -175,6 +175,6 @@ def _resolve(undecided: _Undecided, term: int, result: Any, refusal: KafkaError 
 
 
 def fail(answer: asyncio.Future[Any], error: BaseException) -> None:
-    """Report an error to whoever still waits."""
+    """Report an error to the caller, if it is still waiting."""
     if not answer.done():
         answer.set_exception(error)

@@ -77,7 +77,7 @@ class StateMachine:
 
     def take_snapshot(self, done: Callable[[bytes], None]) -> None:
         """Call ``done`` with a snapshot after `applied_index`. Nothing else may be in progress."""
-        assert self._steps is None, "one thing at a time"
+        assert self._steps is None, "no other work may be in progress"
         self._run(self._take_snapshot(), lambda data, _: done(data))
 
     def restore(self, snapshot: Snapshot) -> None:

@@ -1,4 +1,4 @@
-"""The metrics of ``/metrics/kafka``. They have kafka_exporter's names, so that boards and alerts for Kafka work."""
+"""The metrics of ``/metrics/kafka``. They use kafka_exporter's names, so Kafka dashboards and alerts work."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ UNDER_REPLICATED = Metric(
     "Whether a node that holds the open segment is down: 1 or 0.",
     _PARTITION,
 )
-# Strimzi's board takes these two from Kafka itself, and only sums them up.
+# Strimzi's dashboard takes these two from Kafka itself, and only sums them up.
 AT_MIN_ISR = Metric(
     "kafka_cluster_partition_atminisr", Kind.GAUGE, "Partitions of a topic with exactly one live copy.", ("topic",)
 )

@@ -79,7 +79,7 @@ class Run:
         self.items: list[str] = []
 
     def add(self, format: str, item: str | None = None) -> None:
-        """Add one thing; a pad byte has no item."""
+        """Add a field. A pad byte has no item."""
         self.format += format
         if item is not None:
             self.items.append(item)

@@ -161,7 +161,7 @@ class TopicAlreadyExists(KafkaError):
 
 
 class InvalidPartitions(KafkaError):
-    """The number of partitions isn't possible."""
+    """The number of partitions is invalid."""
 
     code = ErrorCode.INVALID_PARTITIONS
 
@@ -173,7 +173,7 @@ class InvalidReplicationFactor(KafkaError):
 
 
 class InvalidReplicaAssignment(KafkaError):
-    """The given assignment of replicas isn't possible."""
+    """The replica assignment is invalid."""
 
     code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
@@ -287,7 +287,7 @@ class UnknownLeaderEpoch(KafkaError):
 
 
 class UnsupportedCompressionType(KafkaError):
-    """The version of the request doesn't know the batch's compression."""
+    """The request's version doesn't support the batch's compression."""
 
     code = ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
 

@@ -29,7 +29,7 @@ MAX_FRAME_BYTES = 100 * 1024 * 1024
 """The default of ``socket.request.max.bytes``, as in Kafka: a larger frame is refused before it is read."""
 FRAME_SIZE_BYTES = 4
 MAX_HEADER_FIELDS = 1000
-"""Tagged fields of a request's header. Nobody sends any yet, and they are read in one go."""
+"""The limit on tagged fields in a request header. No client sends any yet, and they are read in one go."""
 API_VERSIONS_KEY = 18
 
 _FRAME_SIZE = struct.Struct(">i")
@@ -47,7 +47,7 @@ class FileHandle(Protocol):
     fd: int
 
     def pin(self) -> None:
-        """Keep the file open until as many ``unpin`` have followed."""
+        """Keep the file open until the matching ``unpin``."""
 
     def unpin(self) -> None:
         """Let the file be closed again."""
@@ -56,7 +56,7 @@ class FileHandle(Protocol):
 class FileRegion:
     """A file range that is sent to a socket without passing through Python. It replaces bytes in a message.
 
-    Whoever queues it pins the handle, and unpins it when the bytes have left.
+    Whoever queues it pins the handle, and unpins it when the bytes have been sent.
     """
 
     __slots__ = ("handle", "position", "size")

@@ -1,4 +1,4 @@
-"""From a declaration and a version to a plain construct: the reference that says what the bytes are.
+"""Builds a plain construct from a declaration and a version. This is the reference for the wire format.
 
 ``layout(ProduceRequest, 9)`` parses bytes to a ``ProduceRequest`` and builds them again, using only construct. A
 declared class becomes a ``StructAdapter`` (Container to object and back) around a ``construct.Struct`` whose members
@@ -39,7 +39,7 @@ partitions sends.
 
 
 class Absent(Construct):  # type: ignore[misc]
-    """A field that the version hasn't got: no bytes, read as its default."""
+    """A field that the version doesn't have: no bytes, read as its default."""
 
     def __init__(self, field: Field) -> None:
         super().__init__()

@@ -1,6 +1,6 @@
 """Kafka's primitive types as construct objects, and those that read and write them differently by version.
 
-What has a length (strings, bytes, records, arrays) is declared in its plain form; ``resolved`` gives the form that a
+A type with a length (strings, bytes, records, arrays) is declared in its plain form; ``resolved`` gives the form that a
 version writes: compact or not, nullable or not. Lengths are checked against what is left before anything is allocated.
 Malformed bytes raise ``MalformedMessage``, or one of construct's own errors where its classes read.
 """
@@ -232,7 +232,7 @@ class Text(Prefixed):
 
 
 class TextForPeople(Text):
-    """An error's text. It is cut when it is written, so that no answer fails because of what its error quotes."""
+    """An error message. It is truncated when written, so that quoting a long value can't fail the response."""
 
     def encoded(self, value: str) -> bytes:
         """At most `MAX_ERROR_TEXT_BYTES`, cut between characters."""

@@ -56,7 +56,7 @@ def _check_encoding(batch: RecordBatch, path: str) -> Iterator[str]:
         max_timestamp=header.max_timestamp,
         delete_horizon_ms=header.delete_horizon_ms,
     )
-    # Compressors may differ, and log append time has no timestamps of the records' own to take the base from.
+    # Compressors may differ. With log append time, the base timestamp can't be derived from the records.
     free = {"crc", "sizeInBytes"} if header.codec else set()
     if header.has_log_append_time:
         free = {"crc", "sizeInBytes", "baseTimestamp"}
@@ -67,7 +67,7 @@ def _check_encoding(batch: RecordBatch, path: str) -> Iterator[str]:
 
 
 def describe(batch: RecordBatch) -> dict[str, Any]:
-    """A decoded batch in the words of the vectors."""
+    """A decoded batch in the vectors' format."""
     header = batch.header
     return {
         "magic": header.magic,

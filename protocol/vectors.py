@@ -1,4 +1,4 @@
-"""Test vectors: files of JSON lines that say which bytes a message is, run through the codecs both ways.
+"""Test vectors: files of JSON lines with messages and their bytes, run through the codecs both ways.
 
 Each line of a message's file has ``kind``, ``version``, ``variant``, ``message`` and ``bytes`` (hex), and a ``prefix``
 where an int16 precedes them. The files of whole frames, of primitive types and of record batches have lines of their

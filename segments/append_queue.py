@@ -63,7 +63,7 @@ class Waiting:
         self.done = done
         self.sender = sender
         self.is_refused = is_refused
-        """Whether its timestamps were refused: it is unpacked to say which."""
+        """Whether its timestamps were refused. It is then unpacked to find the offending records."""
         self.is_withdrawn = False
 
     def withdraw(self) -> None:
@@ -124,7 +124,7 @@ class AppendQueue:
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
         self._lines: dict[Partition, _Line] = {}
         self._waiting_of: Counter[int] = Counter()
-        """How many batches of each sender wait."""
+        """The number of queued batches per sender."""
         self._due: deque[_Line] = deque()
         self._is_scheduled = False
         self._settled: asyncio.Future[None] | None = None

@@ -21,7 +21,7 @@ logger = logging.getLogger("walrusmq.segments")
 T = TypeVar("T")
 
 Client = tuple[int, int]
-"""Its address and its connection."""
+"""A client's address and connection."""
 
 BUSY_S = 0.001
 """How long a thread computes before it releases the GIL. The event loop waits at most this long."""
@@ -40,7 +40,7 @@ class WorkStopped(Exception):
 
 
 class Pace:
-    """Gives other threads their turn while one computes for long, and ends work that has been stopped."""
+    """Makes long computations yield to other threads, and aborts work that has been stopped."""
 
     def __init__(self) -> None:
         self._is_stopped = Event()
@@ -60,7 +60,7 @@ class Pace:
 
 
 MAX_REMOVAL_DELAY_S = 86_400.0
-"""Whatever the setting says: a timer can't be set for hundreds of years."""
+"""A cap on the setting, because a timer can't be set for hundreds of years."""
 
 
 class Background:

@@ -1,4 +1,4 @@
-"""Compaction of a partition's sealed segments: of each key only the last value stays (Kafka's cleaner).
+"""Compaction of a partition's sealed segments: only the last value of each key is kept (Kafka's cleaner).
 
 This module does no I/O. `plan_cleaning` says which segments are due. Then batches go in and batches come out, one at a
 time, in two passes: `NewestOffsets.note` collects the keys, and `compacted` rewrites each segment. Offsets, their order
@@ -40,7 +40,7 @@ class CleaningPlan(NamedTuple):
     """What a round would do."""
 
     dirty: list[SealedSegment]
-    """The sealed segments that have come since the last round and are old enough."""
+    """The sealed segments that were added since the last round and are old enough."""
     dirty_share: float
     """Their share of the bytes that the round would process."""
 
@@ -134,11 +134,11 @@ def _hash(key: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class CompactionRules:
-    """What a round needs to know beside the batches."""
+    """What a round needs to know besides the batches."""
 
     now_ms: int
     delete_retention_ms: int
-    """How long a tombstone stays after the round that first met it, for readers that haven't seen it yet."""
+    """How long a tombstone stays after the round that first saw it, for readers that haven't seen it yet."""
     producer_ends: Mapping[int, int]
     """The last offset of each producer that is still remembered.
 

@@ -114,7 +114,7 @@ elif hasattr(os, "fdatasync"):
 
 
 class OsFiles:
-    """The real disk. Calls of the hot path are the system's own functions, without a Python frame between."""
+    """The real disk. Hot-path calls go straight to the system's functions, with no Python frame in between."""
 
     close = staticmethod(os.close)
     pread = staticmethod(os.pread)

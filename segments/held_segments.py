@@ -49,7 +49,7 @@ class Stretch(NamedTuple):
 
 
 class HeldSegments:
-    """Used on the event loop. Files are read on the search thread."""
+    """Reads held segments on the search thread. Used on the event loop."""
 
     def __init__(self, files: Files, searches: Background) -> None:
         self._files = files
@@ -103,7 +103,7 @@ class HeldSegments:
     def _read(self, region: FileRegion, index: OffsetIndex) -> Stretch:
         end = region.position + region.size
         records = read_exactly(self._files, region.handle.fd, region.size, region.position)
-        begin = max(index.floor_position(end - 1)[1], region.position)  # few batches before the end, or the first
+        begin = max(index.floor_position(end - 1)[1], region.position)  # near the end, or at the first batch
         next_offset = -1
         with suppress(DamagedLog):  # consumers get what is there, as they do from the leader's own files
             for _, header in scan_headers(partial(self._files.pread, region.handle.fd), begin, end):

@@ -47,7 +47,7 @@ class Compaction(NamedTuple):
 class LogConfig:
     """The settings of a topic's partitions. Built when the topic is first used, and when its configs change.
 
-    Each attribute is the setting of the same name, as Kafka means it; the first is ours.
+    Each attribute is Kafka's setting of the same name, except the first, which is ours.
     """
 
     max_segment_entries: int = 1_000_000
@@ -67,7 +67,7 @@ class LogConfig:
     codec: Codec | None = None
     """The codec for stored batches (`compression.type`). None keeps the producer's."""
     retention_ms: int = 604_800_000
-    """The age at which sealed segments are removed; negative: never, as where `cleanup.policy` lacks delete."""
+    """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
     """The size of a partition above which its oldest sealed segments are removed; negative: no limit."""
     compaction: Compaction | None = None

@@ -1,6 +1,6 @@
 """One partition on the node that leads it: appends to the open segment, their acknowledgement, the next segment.
 
-All calls are made on the event loop's thread, and little here awaits.
+All calls are made on the event loop's thread, and most are synchronous.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ SLOW_WRITE_S = 0.05
 """A write that held the event loop for longer is counted: heartbeats and other clients waited for it."""
 
 _new_tuple = tuple.__new__
-"""Makes an `Appended` at half the price of its own constructor."""
+"""Makes an `Appended` at half the cost of its own constructor."""
 
 
 class SegmentStopped(NotLeaderOrFollower):
-    """The open segment takes no appends any more; nothing was written. The next one will, in a moment."""
+    """The open segment no longer accepts appends, so nothing was written. The next segment opens shortly."""
 
 
 class Appended(NamedTuple):
@@ -126,11 +126,11 @@ class Partition(PartitionLog):
         stopped. A failed sync passes `recovery`.
         """
         self.recovery: Recovery | None = None
-        """What the start found and did; None for a partition that had no files."""
+        """The result of recovery at startup, or None for a partition that had no files."""
         self.sealed: SealedSegment | None = None
         """The facts of the open segment once `seal` (in `sealing`) has found them."""
         self.next_producers: Snapshot | None = None
-        """Their state at the next segment's first offset, if `seal` couldn't write it."""
+        """The producer state at the next segment's first offset, if `seal` couldn't write it."""
         self.acknowledgements = Acknowledgements()
         self._flush_offset = log.end_offset
         self.config = config
@@ -233,10 +233,10 @@ class Partition(PartitionLog):
                 self.producers.refuse(header.producer_id, header.producer_epoch, header.base_sequence, error, now_ms)
 
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
-        """Call `callback` once all up to `end_offset` is on disk, in the order of these calls, on the loop.
+        """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
-        It gets None, or the error that says why that will never be certain: NotEnoughReplicasAfterAppend after a failed
-        sync, UnknownTopicOrPartition when the partition was removed.
+        It gets None, or the error that says why durability can't be confirmed: NotEnoughReplicasAfterAppend after a
+        failed sync, UnknownTopicOrPartition when the partition was removed.
         """
         if self.is_gone:
             callback(self.gone())
@@ -248,7 +248,7 @@ class Partition(PartitionLog):
             self.acknowledgements.add(end_offset, callback)
 
     def rollover_due(self, now_ms: int) -> str | None:
-        """`entries`, `bytes` or `age`: the threshold that the open segment has reached, if it has."""
+        """`entries`, `bytes` or `age`: the threshold that the open segment has reached, if any."""
         return self.thresholds.due(self.log, now_ms)
 
     def stop(self) -> None:

@@ -1,6 +1,6 @@
 """One partition's log: the chain of sealed segments and the open one, as consumers and the metadata see it.
 
-All calls are made on the event loop's thread, and little here awaits.
+All calls are made on the event loop's thread, and most are synchronous.
 """
 
 from __future__ import annotations
@@ -178,7 +178,7 @@ class PartitionLog:
         return found if found is not None and found[1] < self.high_watermark else None
 
     async def max_timestamp(self) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record with the largest timestamp of all (KIP-734); None: there is none.
+        """(timestamp, offset) of the first record with the largest timestamp (KIP-734), or None.
 
         Raises KafkaStorageError if a log can't be read now.
         """
@@ -199,7 +199,7 @@ class PartitionLog:
             raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int] | None:
-        """(largest epoch up to `epoch` that there was, the offset where it ended), for OffsetForLeaderEpoch.
+        """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
 
         An epoch below all known ones ends where they begin. None for one that isn't known yet, and for a negative one.
         """
@@ -233,7 +233,7 @@ class PartitionLog:
         return log.end_offset > log.facts.first_offset and 0 <= log.indexes.max_timestamp < timestamp
 
     def move_log_start(self, offset: int) -> list[SealedSegment]:
-        """Let the log begin at `offset`: sealed segments that end there or before are removed; returns their facts.
+        """Advance the log start to `offset`. Removes the sealed segments before it, and returns their facts.
 
         Nothing happens for an offset below the current start. The files are removed in the background.
         """

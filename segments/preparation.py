@@ -65,7 +65,7 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
 
 
 def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:
-    """The records of a batch that was checked, unpacked, and their largest timestamp. Raises as `prepared`.
+    """Unpack and validate a batch's records. Returns them and their largest timestamp. Raises as `prepared`.
 
     Bytes that can't be unpacked also raise InvalidRecord, because clients would pointlessly retry CorruptMessage.
     """

@@ -139,7 +139,7 @@ def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimu
 def read_sealed(
     files: Files, chain: Chain, read_elsewhere: ReadElsewhere, offset: int, max_bytes: int, minimum_one: bool
 ) -> FileRegion | bytes | None:
-    """Cut a read out of the sealed segment that has `offset`, or of the next one where that has nothing there.
+    """Read from the sealed segment that holds `offset`, or from the next one if that offset is in a gap.
 
     None while another node is asked for it, and while an index that was lost is being rebuilt. Raises OffsetInGap if
     nothing is left before the open segment, KafkaStorageError, OSError.

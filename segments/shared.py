@@ -60,13 +60,13 @@ class Elsewhere(Protocol):
 
 
 class Shared:
-    """Used on the event loop's thread."""
+    """The shared resources of a store. Used on the event loop's thread."""
 
     def __init__(self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int) -> None:
         self.files = files
         self.clock = clock
         self.lease = Lease(clock.monotonic)
-        """The right to append to any of them."""
+        """The right to append to any partition."""
         self.counters = StoreCounters()
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters)
@@ -77,7 +77,7 @@ class Shared:
         self.slow_writes: SlowWriting
         """Set by the store."""
         self.elsewhere: Elsewhere
-        """Set by a node that isn't alone."""
+        """Set when the node has peers."""
         self.looks_for_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)

@@ -1,4 +1,4 @@
-"""Writes of a slow disk go to a thread: one stalled write must not hold up heartbeats and other clients.
+"""Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
 
 After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. Each is
 checked and placed on the event loop, written on the thread, and only then counted as appended, on the loop again. So an
@@ -56,7 +56,7 @@ class _Write:
             self.handle, self.position, self.placed = handle, position, bytes(batch[:HEADER_BYTES])
             return None
         self.was_taken = True
-        if position != self.position or batch[:HEADER_BYTES] != self.placed:  # new settings place it in another way
+        if position != self.position or batch[:HEADER_BYTES] != self.placed:  # the settings have changed
             return self._files.pwrite(handle.fd, batch, position)
         return self.future.result()
 

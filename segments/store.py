@@ -136,7 +136,7 @@ class SegmentStore:
         return self._partitions.get((topic_id, index))
 
     def has_files(self, topic_id: bytes, index: int) -> bool:
-        """Whether the data folder held something of a partition that isn't open yet."""
+        """Whether the data folder has files for a partition that isn't open yet."""
         name = folder_name(topic_id, index)
         return name in self._found or name in self._was_set_aside or (topic_id, index) in self._clean_points
 

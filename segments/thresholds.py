@@ -11,8 +11,8 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log_config import LogConfig
 
 MAX_ENTRIES = 2**31 - 1
-"""Entries that a segment may reach before its rollover is urgent, whatever is set: offset indexes count in 32 bits, and
-one batch may bring as many again."""
+"""The entry count at which a rollover is urgent, regardless of settings. Offset indexes use 32 bits, and one batch may
+double the count."""
 AT_ONCE = 0
 """A time that is always in the past."""
 

@@ -115,9 +115,9 @@ def _why_unreadable(header: BatchHeader, packed: memoryview, offset: int, pause:
             if header.base_offset + offset_delta >= offset:
                 break
     except WronglyNumbered:
-        return None  # clients don't mind
+        return None  # clients tolerate this
     except (CorruptMessage, InvalidRecord) as error:
         return str(error)
-    except KafkaError:  # more than is unpacked here, or a codec that isn't installed
+    except KafkaError:  # too large to unpack here, or the codec isn't installed
         return None
     return None

@@ -45,7 +45,7 @@ def next_unrecorded(
     for facts in sealed:
         found = generations.get(facts.id)
         if found and facts.size_bytes and facts.generation not in found:
-            # the oldest has all that a later one has, and isn't one that was still being written
+            # the oldest generation has every record of later ones, and was completely written
             return Unrecorded(facts, min(found))
     own = min(generations.get(open_segment.id, ()), default=0)
     if own or any(open_segment.id < each <= open_segment.id + MAX_UNRECORDED for each in generations):

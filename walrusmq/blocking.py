@@ -20,7 +20,7 @@ from walrusmq import client
 from walrusmq.client.records import K, Record, V
 
 WIND_DOWN_S = 5.0
-"""For tasks that still run when a client stops. They have been cancelled, and usually end at once."""
+"""The wait for tasks that are still running when a client stops. They are cancelled, and usually end at once."""
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 
 
@@ -80,7 +80,7 @@ class Blocking(Generic[C]):
             self._stop()
 
     def _run(self, work: Coroutine[Any, Any, R]) -> R:
-        """Do something in the client's event loop, and wait for it."""
+        """Run work in the client's event loop, and wait for it."""
         if not self._is_open():
             work.close()
             raise client.Closed("the client isn't open: use `with`, or call start()")
@@ -122,7 +122,7 @@ def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], C
 
 
 def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
-    """A method that waits for what the asyncio client does."""
+    """Wrap a coroutine method of the asyncio client as a blocking method."""
 
     @wraps(method)
     def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -158,7 +158,7 @@ class DeliveryFuture(Future[client.RecordMetadata]):
 def delivering(
     method: Callable[Concatenate[C, P], Coroutine[Any, Any, client.Delivery]],
 ) -> Callable[Concatenate[Blocking[C], P], Future[client.RecordMetadata]]:
-    """A method whose future can be waited for with ``result()``."""
+    """Wrap a method so that it returns a future with a blocking ``result()``."""
 
     @wraps(method)
     def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> Future[client.RecordMetadata]:
@@ -171,7 +171,7 @@ def delivering(
 
 
 def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[Blocking[C], P], R]:
-    """A method that calls one of the asyncio client in its thread."""
+    """Wrap a plain method of the asyncio client, so that it runs in the client's thread."""
 
     @wraps(method)
     def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -239,21 +239,21 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         return self._iterate(aiter(self._client))
 
     def read(self, *, until: str) -> Iterator[Record[K, V]]:
-        """Read what is there now, and stop. ``until`` is ``"end"``."""
+        """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
         return self._iterate(self._client.read(until=until))
 
     def batches(self, max_records: int | None = None) -> Iterator[list[Record[K, V]]]:
-        """Read many records at a time, each time from one partition."""
+        """Read records in batches, each from one partition."""
         return self._iterate(self._client.batches(max_records))
 
     def getone(self) -> Record[K, V]:
-        """The next record. Waits for one."""
+        """Wait for the next record, and return it."""
         return self._run(self._client.getone())
 
     def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[client.TopicPartition, list[Record[K, V]]]:
-        """The next records of one partition. Empty if none come within ``timeout_ms``."""
+        """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
         return self._run(self._client.getmany(timeout_ms=timeout_ms, max_records=max_records))
 
     def process(
@@ -280,7 +280,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
 
 class Admin(Blocking[client.Admin]):
-    """Looks after topics, consumer groups and nodes. See `walrusmq.client.Admin`.
+    """Manages topics, consumer groups and nodes. See `walrusmq.client.Admin`.
 
     >>> with Admin("localhost:9092") as admin:
     ...     admin.create_topic("invoices", partitions=2)

@@ -118,7 +118,7 @@ class Bundle:
 
 
 class ProducerDriver:
-    """Publishes."""
+    """Publishes messages for FastStream."""
 
     def __init__(self, producer: Producer[Any, Any]) -> None:
         self._producer = producer

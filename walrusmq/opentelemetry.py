@@ -18,7 +18,7 @@ except ModuleNotFoundError as error:
     raise
 
 MAX_LINKS = 128
-"""For the span of a batch. The SDK drops any more by default."""
+"""The limit on links in a batch's span. By default, the SDK drops any beyond it."""
 
 
 class Tracing:

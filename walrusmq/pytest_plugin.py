@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class AsWritten:
-    """Loads WalrusMQ's modules as Python does.
+    """Loads WalrusMQ's modules without pytest's assertion rewriting.
 
     pytest would rewrite the asserts in all of them, because they came with a plugin. That takes seconds.
     """

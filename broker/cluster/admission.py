@@ -107,7 +107,7 @@ class Admission:
             return ErrorCode.REQUEST_TIMED_OUT, f"node {request.node_id} is being removed from the cluster"
         if request.cluster_id is None and self._is_taken(request):
             is_gone = request.node_id in self._image.removed_nodes
-            whose = "belonged to a node that has been removed" if is_gone else "is another node's"
+            whose = "belonged to a node that has been removed" if is_gone else "belongs to another node"
             return (
                 ErrorCode.DUPLICATE_BROKER_REGISTRATION,
                 f"node id {request.node_id} {whose}: choose another node.id, or leave it out",

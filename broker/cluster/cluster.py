@@ -108,7 +108,7 @@ class Cluster:
                     f"{folder} belongs to a node that founded a cluster of its own, {self._me.cluster_id}: to join "
                     "another one, start with an empty data.dir; to keep this one, leave join out"
                 )
-            assert self._socket is not None, "it listens first"
+            assert self._socket is not None, "listen() must be called first"
             asyncio.get_running_loop().add_reader(self._socket.fileno(), self._first_peer_connected)
             return
         if self._multi_node is None:
@@ -174,7 +174,7 @@ class Cluster:
 
     def _first_peer_connected(self) -> None:
         """Handle the first peer. Its connection waits in the listen backlog until the transport is loaded."""
-        assert self._socket is not None, "it listens first"
+        assert self._socket is not None, "listen() must be called first"
         asyncio.get_running_loop().remove_reader(self._socket.fileno())
         self._start_loading().add_done_callback(_log_failure)
 

@@ -150,7 +150,7 @@ class MultiNode:
             self.membership.look()
 
     async def wait_for_promotion(self) -> None:
-        """Wait a moment for the votes that this node's coming calls for: then the cluster survives what it should."""
+        """Wait briefly for the voter change that this node's arrival triggers, so the cluster is fault-tolerant."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PROMOTION_WAIT_S):
                 while self._awaits_promotion():  # noqa: ASYNC110

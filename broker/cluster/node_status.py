@@ -39,14 +39,14 @@ class State(Enum):
 
     LIVE = "live"
     DRAINING = "draining"
-    """Live, and gets nothing new to lead."""
+    """Live, but not given new partitions to lead."""
     DEAD = "dead"
     SILENT = "silent"
     """Live according to the metadata, but it doesn't respond, and no controller reports its last heartbeat."""
     JOINING = "joining"
     """A member that hasn't registered yet."""
     LEAVING = "leaving"
-    """Removed, and still a member until the controller has taken it out."""
+    """Removed, but still a Raft member until the controller drops it."""
 
 
 class Described(NamedTuple):

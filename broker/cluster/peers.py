@@ -101,7 +101,7 @@ class Peers:
         return joined
 
     async def rediscover(self, seeds: Sequence[HostPort]) -> None:
-        """Ask where the others are, for a member whose log doesn't say so yet. Raises JoinRefused."""
+        """Ask for the other members' addresses, if the log doesn't have them yet. Raises JoinRefused."""
         self._introduced = (await self._ask_to_join(self._me.node_id, self._me.cluster_id, seeds)).members
 
     async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> Joined:
@@ -195,7 +195,7 @@ class Peers:
             return
         if len(self._strangers) < MAX_STRANGERS_LOGGED:
             self._strangers.add(node_id)
-            logger.warning("ignoring what node %d sends about the metadata log: %s", node_id, why)
+            logger.warning("ignoring Raft messages from node %d: %s", node_id, why)
 
     async def serve(self, request: Any, peer: Peer) -> Any:
         """Answer another node's request. A non-member may only ask to join."""

@@ -28,7 +28,7 @@ logger = logging.getLogger("walrusmq.cluster")
 CLIENT_LISTENER = "CLIENT"
 """The one client listener's name. Clients never see it; nodes match each other's addresses by it."""
 NETWORK_ADDRESS = "NETWORK"
-"""The name under which a node that advertises another address also registers where it is on the network."""
+"""The listener name under which a node registers its network address, if it advertises a different one."""
 REGISTER_RETRY_S = 0.2
 """The delay before a failed registration is retried."""
 
@@ -66,7 +66,7 @@ class Registration:
                 addresses, asked_s = self._addresses(), self._clock.monotonic()
                 self._me.incarnation = await self._life.unless_failed(self._proposer.propose(self._command(addresses)))
             except NodeRemoved:
-                # the others may still need its vote: a controller says when they don't
+                # the others may still need its vote, so wait until a controller expels it
                 await self._life.unless_failed(asyncio.get_running_loop().create_future())
             except (NoController, ProposalUncertain, ProposalRefused) as error:
                 if self._proposer.log.is_alone:
@@ -151,7 +151,7 @@ class Registration:
 
 
 def advertised_addresses(node: NodeImage) -> list[HostPort]:
-    """The addresses that clients are told for a node. Its address on the network only stands in for a loopback one."""
+    """A node's advertised addresses. Its network address is used only in place of a loopback address."""
     told = [address for name, address in node.listeners.items() if name != NETWORK_ADDRESS]
     actual = node.listeners.get(NETWORK_ADDRESS)
     return [*told, actual] if actual and is_loopback(told[0][0]) and not is_loopback(actual[0]) else told

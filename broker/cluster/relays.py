@@ -26,7 +26,7 @@ from walrusmq.protocol.schema import schema_of
 logger = logging.getLogger("walrusmq.cluster")
 
 CALL_TIMEOUT_MS = 2_000
-"""How long a node waits for another's answer before it tries again, or elsewhere."""
+"""How long a node waits for a response before it retries or asks another node."""
 MAX_MESSAGES_IN_FLIGHT = 64
 """The limit on Raft messages being relayed. More are dropped, and Raft resends what it needs."""
 
@@ -94,7 +94,7 @@ class Relays:
         if not response.error_code:
             answer, _ = codec(api.response, LAST_VERSION).decode(response.body)
             return answer
-        # another one may reach it: they take turns
+        # rotate the relay, since another one may reach the node
         self._relay_to[node_id] = others[(others.index(relay) + 1) % len(others)]
         told = f"node {relay} couldn't relay a request to node {node_id}: {response.error_message}"
         raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(told)

@@ -45,7 +45,7 @@ MAX_LISTED_PARTITIONS = 10
 NOTIFY_TIMEOUT_MS = 500
 """A node that lags by more is removed before it finds out."""
 HAND_OVER_TIMEOUT_S = 2.0
-"""Longer than an election; then it is tried again."""
+"""Longer than an election. After this, the handover is retried."""
 
 
 def check_removable(node_id: int, image: ClusterImage, members: Configuration, reached: Set[int]) -> None:
@@ -70,8 +70,8 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
         named = ", ".join(held[:MAX_LISTED_PARTITIONS])
         rest = f" and {len(held) - MAX_LISTED_PARTITIONS} more" if len(held) > MAX_LISTED_PARTITIONS else ""
         raise NodeInUse(
-            f"node {node_id} holds the only copy of {len(held)} partition(s): {named}{rest}. Their records would be "
-            "lost: start the node, so that it can hand them over, or delete these topics"
+            f"node {node_id} holds the only copy of {_counted(len(held), 'partition')}: {named}{rest}. "
+            "The records would be lost: start the node, so that it can hand them over, or delete these topics"
         )
 
 
@@ -79,8 +79,8 @@ def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
     silent = sorted(left - reached)
     if 2 * len(silent) >= len(left):
         raise NoMajorityLeft(
-            f"without node {node_id} {len(left)} node(s) would vote, and {len(silent)} of them can't be reached"
-            f" ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
+            f"without node {node_id}, {_counted(len(left), 'node')} would vote, and {len(silent)} of them"
+            f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
         )
 
 
@@ -119,7 +119,7 @@ class Removal:
     async def remove_node(self, node_id: int) -> Outcome:
         """Ask the controller to remove a node, and wait until it has neither a registration nor a vote.
 
-        A controller that dies meanwhile may or may not have done it: then the next one is asked.
+        If the controller dies meanwhile, the outcome is unknown, so the next controller is asked.
         """
         until_s = asyncio.get_running_loop().time() + REMOVE_TIMEOUT_S
         outcome = await self._ask_controllers(node_id, until_s)
@@ -201,7 +201,7 @@ class Removal:
                 raise NoController("this node isn't the controller, or isn't ready yet: nothing was done")
             members = core.configuration
             if node_id in self._image.removed_nodes and members.member(node_id) is not None:
-                return  # it is being taken out
+                return  # its removal is already in progress
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
             try:
@@ -211,7 +211,7 @@ class Removal:
                 if not self._image.is_live(node_id):
                     raise
                 raise DecommissionInProgress(await self._request_decommission(node_id)) from None
-        if node_id != self._me.node_id:  # that says so itself
+        if node_id != self._me.node_id:  # a removed node logs its own removal
             logger.warning("node %d was removed from the cluster", node_id)
 
     async def _request_decommission(self, node_id: int) -> str:
@@ -227,8 +227,9 @@ class Removal:
             raise error_for(left.error_code, f"node {node_id} can't hand over its data: {left.error_message}")
         problem = f" ({left.problem})" if left.problem else ""
         return (
-            f"node {node_id} is handing over its data before it leaves. Left: {left.partitions_led} partition(s) that "
-            f"it leads, {left.segments} sealed segment(s) with {left.size_bytes / 1e6:.1f} MB{problem}"
+            f"node {node_id} is handing over its data before it leaves. Left: "
+            f"{_counted(left.partitions_led, 'partition')} that it leads, "
+            f"{_counted(left.segments, 'sealed segment')} with {left.size_bytes / 1e6:.1f} MB{problem}"
         )
 
     def on_turn(self) -> None:
@@ -292,3 +293,7 @@ async def _poll_until(condition: Callable[[], bool], until_s: float) -> bool:
             return False
         await asyncio.sleep(POLL_S)
     return True
+
+
+def _counted(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 MAX_WAITING = 4096
-"""Heartbeats that wait for a round: nodes send ten a second, and a round takes less."""
+"""The limit on heartbeats waiting for a Raft round. Nodes send ten a second, and a round is faster than that."""
 NEVER_S = float("-inf")
 
 

@@ -27,7 +27,7 @@ def next_change(
     voters = members.voters
     able = able & members.learners - leaving
     if leaving & {member.node_id for member in members.members}:
-        # they go first, but only if another node can replace them
+        # leaving voters go first, but only if another node can replace them
         return None if voters - leaving or not able else PromoteLearners((min(able),))
     others = voters - {controller}
     if lost & others:
@@ -38,6 +38,6 @@ def next_change(
         return DemoteVoter(max(others & silent or others))
     if len(able) < 2 or len(voters) >= MAX_VOTERS:
         return None
-    if len(voters) == 1:  # both at once: whichever vanishes now, the other two are a majority
+    if len(voters) == 1:  # promote both at once, so that any two form a majority
         return PromoteLearners(tuple(sorted(able)[:2]))
     return PromoteLearners((min(able),))

@@ -58,7 +58,7 @@ async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, cont
 
 
 async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context: GatewayContext) -> Any:
-    """Forward OffsetFetch. Version 1 has error codes only for partitions, and late versions name several groups."""
+    """Forward OffsetFetch. Version 1 has error codes only for partitions, and later versions list several groups."""
     if context.api_version >= FIRST_OFFSET_FETCH_WITH_GROUPS:
         return await _OFFSETS_OF_GROUPS.forward(request, context)
     response = await forward_to_coordinator(request, context)
@@ -82,7 +82,7 @@ class Subject(NamedTuple):
     owner: Callable[[Any, GatewayContext], int]
     """The node that answers for a key."""
     failure: Callable[[Any, str], dict[str, Any]]
-    """The fields of the result for a key whose node is down, and the reason."""
+    """Builds the result fields for a key whose node is down, given the reason."""
 
 
 def _config_owner(key: tuple[int, str], context: GatewayContext) -> int:
@@ -110,14 +110,14 @@ _RESOURCES = Subject(
 
 
 class Split(NamedTuple):
-    """An API whose request has a list of items, and whose response has a result for each. These are the fields."""
+    """The field names of an API whose request lists items, and whose response has a result for each."""
 
     items: str
     results: str
     subject: Subject
 
     async def forward(self, request: Any, context: GatewayContext) -> Any:
-        """Ask each node about its items. The results have the order of the request."""
+        """Ask each node about its items. The results are in request order."""
         each, (key_of, owner, failure) = context.turns.each, self.subject
         response_class = _response_class(request)
         (result_class,) = (it.type.element for it in schema_of(response_class).fields if it.name == self.results)
@@ -149,7 +149,7 @@ async def _ask_all(request: Any, context: GatewayContext) -> dict[int, Any]:
 
 
 async def forward_list_groups(request: Any, context: GatewayContext) -> ListGroupsResponse:
-    """List the groups of all live nodes. If one of them fails, so does the list: it would look complete."""
+    """List the groups of all live nodes. Fails if any node does, because a partial list would look complete."""
     merged = ListGroupsResponse()
     for response in (await _ask_all(request, context)).values():
         code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoAnswer) else response.error_code
@@ -160,7 +160,7 @@ async def forward_list_groups(request: Any, context: GatewayContext) -> ListGrou
 
 
 async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> DescribeLogDirsResponse:
-    """Show each live node as one directory of the only broker. The node's id keeps equal paths apart."""
+    """Show each live node as one directory of the only broker. The node's id distinguishes identical paths."""
     merged = DescribeLogDirsResponse()
     for node_id, response in (await _ask_all(request, context)).items():
         offline = [DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR)]

@@ -1,4 +1,4 @@
-"""Requests about partitions: each leader is asked about its own, and again if a partition has moved meanwhile."""
+"""Requests about partitions: each goes to its leader, and is retried if the partition has moved."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 
-#: What a node says about a partition that it doesn't lead any more, or hasn't heard of yet. It has done nothing.
+#: Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect.
 MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 
 Entry = tuple[PartitionKey, Any]
@@ -57,7 +57,7 @@ class Scatter:
             await asyncio.sleep(pause_s)
 
     def by_leader(self, entries: Iterable[Entry]) -> Steps[dict[int, list[Entry]]]:
-        """Sort entries by node id. Those of partitions that don't exist get their error."""
+        """Group entries by leader. Partitions that don't exist get an error."""
         shares: dict[int, list[Entry]] = {}
         for entry in entries:
             key = entry[0]
@@ -75,7 +75,7 @@ class Scatter:
         return changed(request, topics=(yield from by_topic(share, self._shape.topic)))
 
     def take(self, node_id: int, share: list[Entry], response: Any) -> Steps[list[Entry]]:
-        """Keep a node's results. Returns the entries that it wasn't the right node for."""
+        """Store a node's results, and return the entries that it doesn't lead."""
         if isinstance(response, NoAnswer):
             self.unreachable.add(node_id)
             for key, _ in share:

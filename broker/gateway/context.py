@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.gateway.produce import Lanes
     from walrusmq.broker.gateway.upstreams import Links
 
-#: No request says which address its client dialed. But every client can end its id with it: ``app,via=localhost:4711``.
+#: Requests don't carry the address that the client dialed, but it can add that to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
 
 

@@ -27,11 +27,11 @@ from walrusmq.protocol.messages.fetch import (
     PartitionData,
 )
 
-#: The most records in one answer, besides its first batch. They pass through memory.
+#: The limit on record bytes in one response, not counting its first batch. They pass through memory.
 MAX_ANSWER_BYTES = 1 << 23
 #: The longest part of an encoded answer.
 SLICE_BYTES = 1 << 18
-#: How long the error for a node that is down waits for records of other nodes. Some clients ask again without a pause.
+#: How long a dead node's error is held back, waiting for other nodes' records. Some clients retry without a pause.
 ERROR_WAIT_MS = 500
 
 _NO_HINT = LeaderIdAndEpoch()
@@ -64,7 +64,7 @@ async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse
 
 
 def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: list[Any], left: int) -> None:
-    """Encode a response with its records cut up, since a part is copied as a whole when it is sent."""
+    """Encode a response with its records in slices, since a part is copied as a whole when it is sent."""
     whole: list[Any] = []
     encode(response, whole, left)
     parts += [part[start : start + SLICE_BYTES] for part in whole for start in range(0, len(part), SLICE_BYTES)]
@@ -142,7 +142,7 @@ class _Fetch:
             if await run(scatter.take(node_id, shares[node_id], response)) or node_id in scatter.unreachable:
                 return False
         self._until_s = 0.0
-        return len(requests) == 1 or request.min_bytes <= 1  # or the others may have records that they hold back
+        return len(requests) == 1 or request.min_bytes <= 1  # otherwise, other nodes may have records
 
     async def _first_answers(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
         if len(requests) == 1:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 JOINED_BYTES = 1 << 16
 #: How much one turn of the event loop sends.
 MAX_SENT_PER_TURN_BYTES = 1 << 21
-#: The longest answer to the first request. Another kind of server may announce any size.
+#: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
 #: How many request headers are kept encoded.
 MAX_KEPT_HEADERS = 256
@@ -46,7 +46,7 @@ class NoAnswer(NamedTuple):
 
 
 Done = Callable[[memoryview | NoAnswer], None]
-"""Gets the frame of the answer without its size, and may keep it."""
+"""Receives the response frame without its size prefix, and may keep it."""
 
 
 class Format(NamedTuple):
@@ -74,7 +74,7 @@ def header(api_key: int, version: int, client_id: str | None) -> bytes:
 
 
 class Link(asyncio.BufferedProtocol):
-    """Takes requests at once, and sends them when the node has confirmed who it is. A closed link stays closed."""
+    """Queues requests until the node has confirmed its identity. A closed link stays closed."""
 
     def __init__(self, upstream: Upstream) -> None:
         self.failure: str | None = None
@@ -87,12 +87,12 @@ class Link(asyncio.BufferedProtocol):
         self._is_confirmed = False
         self._is_paused = False
         self._unsent: deque[bytes | memoryview] = deque()
-        #: An answer that arrives in pieces, its size included, and how much of it has come.
+        #: A partly received response with its size prefix, and how many bytes have arrived.
         self._frame: memoryview | None = None
         self._have_bytes = 0
 
     def open(self, address: HostPort) -> None:
-        """Begin to connect."""
+        """Start connecting."""
         self._upstream.links.add(self)
         self._connecting = self._loop.create_task(self._connect(address), name="gateway link")
 

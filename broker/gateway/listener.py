@@ -110,7 +110,7 @@ class Gateway(Listener):
         super().opened(connection)
 
     def closed(self, connection: Connection) -> None:
-        """A client has left. What it has produced still goes to the nodes, unless too much of that is waiting."""
+        """Handle a disconnect. The client's queued batches are still forwarded, unless there are too many."""
         super().closed(connection)
         if self.memory.is_short or len(self._clients) > (self.limits.connections_for_files or self.limits.connections):
             self._forget(connection)

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
     from walrusmq.broker.server.request_memory import RequestMemory
 
-#: A longer request is forwarded in pieces of so many batches, so that no piece holds the event loop.
+#: A longer request is forwarded in pieces of this many batches, so that no piece holds the event loop.
 MAX_BATCHES_PER_REQUEST = 64
 #: A connection with more lanes forgets each one as soon as it is idle.
 MAX_KEPT_LANES = 256
@@ -61,7 +61,7 @@ _PRODUCER = Struct(">43xqhi")
 
 
 def produce(request: ProduceRequest, context: GatewayContext) -> Deferred:
-    """Forward the batches. They are copied, because the request lies in a buffer that is reused."""
+    """Forward the batches. They are copied, because the request is in a buffer that is reused."""
     for topic in request.topic_data:
         for data in topic.partition_data:
             if data.records is not None:
@@ -110,11 +110,11 @@ class _Request:
     topics: list[TopicProduceResponse]
     answer: Deferred
     unfinished: int = 1
-    """Its batches without an outcome, and one more while they are being put into lanes."""
+    """The number of batches without an outcome, plus one while they are being queued."""
     size_bytes: int = 0
 
     def outcomes_for(self, topic: TopicProduceData) -> list[Any]:
-        """Add a topic to the response, with a free place for each of its batches."""
+        """Add a topic to the response, with an empty slot for each of its batches."""
         outcomes: list[Any] = [None] * len(topic.partition_data)
         if outcomes:
             self.topics.append(
@@ -157,7 +157,7 @@ class _Lane:
     index: int
     waiting: deque[_Batch] = field(default_factory=deque)
     refused: list[_Batch] = field(default_factory=list)
-    """Sent to a node that didn't lead. They go first once nothing is in flight."""
+    """Batches that went to a non-leader. They are resent first, once nothing is in flight."""
     in_flight: int = 0
     link: Link | None = None
     leader_epoch: int = -1
@@ -186,7 +186,7 @@ class Lanes:
             callback()
 
     def take(self, message: ProduceRequest, context: GatewayContext) -> Steps[Deferred]:
-        """Put a request's batches into their lanes, and send those that may go."""
+        """Put a request's batches into their lanes, and send those that are ready."""
         self._taken += 1
         self._unfinished += 1
         request = _Request(self._taken, message, context, [], Deferred())
@@ -242,7 +242,7 @@ class Lanes:
         self._answered([_Batch(request, lane, topic.partition_data[0], request.outcomes_for(topic), 0)], frame)
 
     def _advance(self, lanes: Iterable[_Lane]) -> None:
-        """Send what may go in these lanes. Batches that came in one request and have one leader stay together."""
+        """Send the ready batches in these lanes. Batches that came in one request and have one leader stay together."""
         together: dict[tuple[int, Link], list[_Batch]] = {}
         for lane in lanes:
             while lane.waiting and not lane.refused and (link := self._link_for_next(lane)):
@@ -278,7 +278,8 @@ class Lanes:
     def _is_behind_gap(self, batch: _Batch, gap: _Gap) -> bool:
         """Whether the batch would overtake one that failed. If not, the gap is forgotten.
 
-        A direct connection breaks, and takes such batches with it. Here they would reach the node once it is back.
+        A direct connection would break and drop such batches. Through the gateway, they would reach the node once it is
+        back.
         """
         producer_id, epoch, sequence = batch.producer
         is_same = (producer_id, epoch) == (gap.producer_id, gap.epoch)
@@ -297,7 +298,7 @@ class Lanes:
             topics[key].partition_data.append(batch.data)
         message = ProduceRequest(
             transactional_id=request.message.transactional_id,
-            acks=request.message.acks or 1,  # only an answer tells that a batch must go to another node
+            acks=request.message.acks or 1,  # we need a response to learn that the leader has moved
             timeout_ms=request.message.timeout_ms,
             topic_data=list(topics.values()),
         )
@@ -362,7 +363,7 @@ class Lanes:
         self._node.turns.soon(partial(self._advance, [lane]))
 
     def _give_up_refused(self, lane: _Lane) -> None:
-        """Let the client have the errors that the node gave."""
+        """Pass the node's errors on to the client."""
         refused, lane.refused = lane.refused, []
         for batch in refused:
             self._leave_gap(batch)
@@ -380,7 +381,7 @@ class Lanes:
         self._count_down(batch.request)
 
     def _count_down(self, request: _Request) -> None:
-        """Answer the request if nothing of it is left."""
+        """Respond once every batch has an outcome."""
         request.unfinished -= 1
         if not request.unfinished:
             response = ProduceResponse(responses=request.topics)

@@ -1,7 +1,7 @@
 """The nodes behind the gateway: where they are, whether they answer, and each client's links to them.
 
-Requests have no timeout here, because a JoinGroup may rightly wait for minutes. Instead, a node that owes answers and
-is silent gets probed. If it stays silent, or the cluster declares it dead, its requests fail.
+Requests have no timeout here, because a JoinGroup may legitimately wait for minutes. Instead, a silent node with
+pending requests gets probed. If it stays silent, or the cluster declares it dead, its requests fail.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class Upstreams:
         if upstream.silent_checks % CHECKS_PER_PROBE:
             return
         if upstream.probe is not None:
-            upstream.probe.close("the probe is over")
+            upstream.probe.close("the probe has finished")
         upstream.probe = Link(upstream) if is_awaited else None
         if upstream.probe is not None:
             upstream.probe.open(self._address(upstream.node_id))  # the answer to its greeting ends the silence

@@ -90,12 +90,12 @@ class GroupCoordinator:
         self._led: dict[int, int] = {}
         """The partitions whose groups are here or are being loaded, and the ids of their open segments."""
         self._one_by_one = asyncio.Lock()
-        """Partitions are loaded and forgotten in turn: one that goes and comes back is forgotten first."""
+        """Serializes loading and unloading, so that a partition that leaves and returns is unloaded first."""
         self._waiting: dict[Deferred, Any] = {}
         self._ahead_ms = 0
         self._one_loaded = asyncio.Event()
         self.rebalances = 0
-        """Completed since the start."""
+        """The number of rebalances completed since startup."""
 
     def start(self) -> None:
         """Start loading the stored groups in the background."""
@@ -196,7 +196,7 @@ class GroupCoordinator:
                     self._waiting.pop(to, None)
                     to.resolve(response)
                 case Store(generation, value):
-                    if group.state is not GroupState.STABLE:  # else a static member is back, which needs no rebalance
+                    if group.state is not GroupState.STABLE:  # a returning static member needs no rebalance
                         self.rebalances += 1
                     self._store(group, generation, value)
         if group.next_deadline_ms is not None:

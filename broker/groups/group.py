@@ -51,7 +51,7 @@ _WITH_ASSIGNMENTS = (GroupState.COMPLETING_REBALANCE, GroupState.STABLE)
 
 @dataclass(slots=True)
 class _Takeover:
-    """A static member's return that is being stored, and what to go back to if that fails."""
+    """A static member's return that is being stored, and the state to restore if that fails."""
 
     generation: int
     member_id: str
@@ -376,7 +376,7 @@ class Group:
             is_leader = member.member_id == self.leader
             self._answers.reply_join(self, to, member, is_leader, skip_assignment=is_leader)
         else:
-            # the leader's old id keeps the member from assigning partitions, though it leads
+            # sending the leader's old id stops the member from assigning partitions, although it is the leader
             self._answers.reply_join(self, to, member, False, leader=takeover.leader_before)
 
     def _start_or_continue_rebalance(self, now_ms: int) -> None:

@@ -205,7 +205,7 @@ class PendingMembers:
     def add(self, member_id: str, deadline_ms: int, client_host: str) -> None:
         """Hand an id out. Raises GroupMaxSizeReached if the group or the client has too many."""
         if len(self._pending) >= MAX_PENDING_MEMBERS // 2:
-            # as everywhere, a client may have as many as are left for others
+            # fair share: a client may hold as many as remain free
             own = sum(host == client_host for _, host in self._pending.values())
             if own >= MAX_PENDING_MEMBERS - len(self._pending):
                 raise GroupMaxSizeReached(f"{own} members from {client_host} are about to join the group")

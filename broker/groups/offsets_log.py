@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: Read at a time while loading.
+#: How much is read at a time while loading.
 LOAD_BYTES = 1 << 16
 #: The longest wait between two reads, while an index is rebuilt or another node sends the records.
 LOAD_RETRY_S = 0.1
@@ -86,7 +86,7 @@ class OffsetsLog:
 
     @property
     def partitions(self) -> list[Partition]:
-        """Those that this node leads and that may hold something."""
+        """The partitions that this node leads and that may have records."""
         topic = self.topic
         if topic is None:
             return []
@@ -225,7 +225,7 @@ class OffsetsLog:
 
 
 async def _changed(partition: Partition) -> None:
-    """Wait until a read that gave nothing is worth repeating."""
+    """Wait until an empty read is worth retrying."""
     changed = asyncio.Event()
 
     def wake(_: Partition) -> None:

@@ -35,7 +35,7 @@ ROLLOVERS_AT_ONCE = 20
 
 
 class NothingMoves(KafkaError):
-    """A move that is over, or never began, can't be cancelled."""
+    """A move that has finished, or never began, can't be cancelled."""
 
     code = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 

@@ -76,7 +76,7 @@ class Services:
 
 @dataclass(slots=True)
 class Context:
-    """One per connection and API version, as long as requests of that version follow each other."""
+    """Shared by a connection's consecutive requests of the same API version."""
 
     node: Services
     connection: Connection

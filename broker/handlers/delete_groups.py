@@ -1,4 +1,4 @@
-"""DeleteGroups: forget groups without members, with their offsets (KIP-229)."""
+"""DeleteGroups: delete empty groups and their offsets (KIP-229)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""DeleteRecords: let partitions begin at a later offset (KIP-107)."""
+"""DeleteRecords: advance the start offsets of partitions (KIP-107)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 #: Stands for the high watermark: delete everything that consumers can see.
 ALL = -1
 NO_OFFSET = -1
-#: Kafka waits for followers only, so there a timeout of 0 suffices; here the metadata log takes a moment.
+#: Kafka waits only for followers, so a timeout of 0 works there. Here, the metadata log needs some time.
 MIN_TIMEOUT_MS = 1000
 
 

@@ -20,7 +20,8 @@ from walrusmq.protocol.messages.describe_producers import (
 if TYPE_CHECKING:
     pass
 
-#: Producers in one answer, about 5 MB: a request can name a partition with thousands of them any number of times.
+#: The limit on producers per response (about 5 MB). A request can list a partition with thousands of them any number of
+#: times.
 MAX_DESCRIBED_PRODUCERS = 100_000
 #: There are no transactions, so no coordinator has written a transaction marker.
 NO_EPOCH_OF_A_COORDINATOR = -1

@@ -101,7 +101,7 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
     for topic in response.topics:
         known = context.node.image.topics.get(topic.topic_id)
         async for described in context.turns.each(topic.partitions if known is not None else []):
-            assert known is not None, "there is nothing to describe of others"
+            assert known is not None, "only existing topics have partitions"
             partition = known.partitions[described.partition_index]
             left -= len(partition.sealed) + 1
             if left < 0:
@@ -150,7 +150,7 @@ def _describe(topic: TopicImage, first: int, end: int, placements: Placements) -
 def _describe_partition(
     index: int, partition: PartitionImage, placements: Placements
 ) -> DescribeTopicPartitionsResponsePartition:
-    """Every member of the open segment holds all of it, so there are no others who might be elected."""
+    """Describe a partition. Every member holds the whole open segment, so there are no other eligible leaders."""
     placement = placements.of(partition)
     return DescribeTopicPartitionsResponsePartition(
         error_code=placement.error_code,

@@ -48,7 +48,7 @@ ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LE
 READ_COMMITTED = 1
 #: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
-#: A fetch of more partitions is looked at in turns.
+#: A fetch of more partitions is processed in slices.
 SHORT_PARTITIONS = 200
 #: A fetch with this client id waits only until the next request comes on its connection. A gateway waits on several
 #: nodes for one client, and needs all connections back as soon as one node has answered.
@@ -147,7 +147,7 @@ class Fetch:
     def end(self) -> None:
         """Respond with the available data, unless that has already happened."""
         if self._is_long:
-            self._deferred.resolve(None)  # the answer is made in turns
+            self._deferred.resolve(None)  # the response is built in slices
         elif not self._deferred.is_done:
             at_once(self._read())
             self._finish()
@@ -364,7 +364,7 @@ class Fetch:
             if partition is not None:
                 from walrusmq.segments.unreadable import look_for_unreadable
 
-                with suppress(KafkaError):  # then there is nothing to look at any more
+                with suppress(KafkaError):  # there is nothing left to check
                     look_for_unreadable(partition, wanted.fetch_offset)
 
 
@@ -385,7 +385,7 @@ def release(found: list[tuple[WantedPartition, PartitionData]]) -> None:
 
 @handles(FetchRequest)
 def fetch(request: FetchRequest, context: Context) -> Any:
-    """Answer a full fetch, or one within a session (KIP-227); regions of files go out uncopied."""
+    """Answer a full fetch, or one within a session (KIP-227). File regions are sent without copying."""
     try:
         partitions, session, is_full = at_once(wanted_partitions(request, context))
     except KafkaError as error:
@@ -410,7 +410,7 @@ def _without_session(error: KafkaError, context: Context) -> FetchResponse:
 
 
 def wanted_partitions(request: FetchRequest, context: Context) -> Steps[Wishes]:
-    """What a request asks for, once it has begun, changed or ended its session. Raises the errors of sessions."""
+    """Create, update or close the request's session, and return what to read. Raises session errors."""
     uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_IDS
     sessions = context.node.fetch_sessions
     now_s = context.node.clock.monotonic()

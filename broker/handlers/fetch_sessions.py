@@ -20,7 +20,7 @@ MAX_EPOCH = 2**31 - 1
 NO_SESSION = 0
 #: A session that has been idle this long can be evicted for a new one.
 EVICT_AFTER_S = 120.0
-#: Partitions in all sessions together: a larger fetch works, without a session.
+#: The limit on partitions in all sessions. A larger fetch still works, but gets no session.
 MAX_CACHED_PARTITIONS = 500_000
 
 TopicKey = str | bytes
@@ -55,7 +55,7 @@ class Session:
     """The address of its client."""
 
     def must_report(self, wanted: WantedPartition, data: PartitionData, is_full: bool) -> bool:
-        """Whether an answer must name this partition. If so, remember what the client is told."""
+        """Whether the response must include this partition. If so, record the state that is sent."""
         is_news = (
             is_full
             or data.error_code != 0
@@ -92,7 +92,7 @@ class FetchSessions:
         self._sessions: OrderedDict[int, Session] = OrderedDict()
         self._partitions = 0
         self._held: Counter[str] = Counter()
-        """Partitions in the sessions of each owner, and one more for each session."""
+        """The number of partitions in each owner's sessions, plus one per session."""
         self._random = random.Random()
 
     def __len__(self) -> int:

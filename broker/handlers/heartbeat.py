@@ -1,4 +1,4 @@
-"""Heartbeat: a member of a group is alive."""
+"""Heartbeat: keep a group member's session alive."""
 
 from __future__ import annotations
 

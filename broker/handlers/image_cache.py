@@ -34,7 +34,7 @@ class ImageCache(Generic[Value]):
 
     def keep(self, key: Any, value: Value) -> Value:
         """Cache a value derived from the current image. Evicts the oldest one if the cache is full."""
-        assert self._index == self._image.applied_index, "what was kept of an older image is asked for first"
+        assert self._index == self._image.applied_index, "get() must be called first, to clear stale values"
         if self._limit is not None and len(self._values) >= self._limit:
             del self._values[next(iter(self._values))]
         self._values[key] = value

@@ -1,4 +1,4 @@
-"""LeaveGroup: members leave at once, one up to version 2, several from version 3 on (KIP-345)."""
+"""LeaveGroup: remove a member immediately, or several from version 3 on (KIP-345)."""
 
 from __future__ import annotations
 

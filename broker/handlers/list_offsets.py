@@ -1,4 +1,4 @@
-"""ListOffsets: the offset that belongs to a time, or one of the special ones: earliest, latest, largest timestamp …"""
+"""ListOffsets: look up an offset by time, or a special one such as earliest, latest or largest timestamp."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ async def _find(request: ListOffsetsRequest, topic: str, wanted: ListOffsetsPart
 
 
 async def _find_record(partition: Partition, timestamp: int, end: int, image: PartitionImage) -> Found:
-    """The first record of that time or later, or the first with the largest timestamp, if it is below ``end``."""
+    """The first record at or after that time, or the first with the largest timestamp, if it is below ``end``."""
     search = partition.max_timestamp() if timestamp == MAX_TIMESTAMP else partition.offset_for_timestamp(timestamp)
     found = await search
     if found is None:

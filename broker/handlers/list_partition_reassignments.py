@@ -14,5 +14,5 @@ from walrusmq.protocol.messages.list_partition_reassignments import (
 def list_partition_reassignments(
     request: ListPartitionReassignmentsRequest, context: Context
 ) -> ListPartitionReassignmentsResponse:
-    """Kafka leaves out partitions that don't move, known or not."""
+    """Like Kafka, omit partitions that aren't moving, whether or not they exist."""
     return ListPartitionReassignmentsResponse(error_message=None)

@@ -257,7 +257,7 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
 
 
 async def _plan(wanted: list[CreatableTopic], context: Context) -> tuple[list[CreateTopic], dict[str, ErrorCode]]:
-    """The commands that create topics, and the errors of those that can't be."""
+    """The commands that create the topics, and the errors for those that can't be created."""
     node = context.node
     try:
         check_partition_total(wanted, node.settings)

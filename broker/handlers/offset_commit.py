@@ -33,7 +33,7 @@ FIRST_VERSION_WITH_IDS = 10
 NO_RETENTION = -1
 #: The latest time that can be stored: some clients send the maximum value to mean "forever".
 MAX_TIME_MS = 2**63 - 1
-#: Offsets that are stored together.
+#: How many offsets are stored in one batch.
 OFFSETS_PER_BATCH = 500
 
 

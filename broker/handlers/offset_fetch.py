@@ -69,7 +69,7 @@ async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: Respon
 
 
 def _all_of(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchRequestTopics]:
-    """As if all partitions that have offsets were asked for."""
+    """List every partition that has an offset, as if the request had named it."""
     image = context.node.image
     return [
         OffsetFetchRequestTopics(name=name, topic_id=image.topics_by_name[name].id, partition_indexes=list(partitions))

@@ -15,7 +15,7 @@ NO_EPOCH = -1
 
 
 class Placement(NamedTuple):
-    """Shared by answers, and never changed."""
+    """Shared between responses, and never modified."""
 
     error_code: ErrorCode
     leader_id: int
@@ -30,7 +30,7 @@ class Placements:
     __slots__ = ("_by_nodes", "_image", "_only_broker")
 
     def __init__(self, image: ClusterImage, only_broker: NodeAddress | None = None) -> None:
-        """With ``only_broker``, all partitions are shown to be there."""
+        """With ``only_broker``, all partitions are reported on that broker."""
         self._image = image
         self._only_broker = only_broker
         self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], int], Placement] = {}
@@ -44,7 +44,7 @@ class Placements:
         return placement
 
     def leader_epoch(self, partition: PartitionImage) -> int:
-        """The epoch that clients are told. A gateway tells none, because it lets them read across changes of leader.
+        """The epoch reported to clients. A gateway reports none, because it hides leader changes.
 
         A new epoch would make librdkafka validate its position while fetches move it, and see a false truncation.
         """

@@ -1,4 +1,4 @@
-"""SyncGroup: the leader hands in the assignments, each member gets its own."""
+"""SyncGroup: the leader submits the assignments, and each member gets its own."""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ class RolloverReason(IntEnum):
     MANUAL = 9
     RECOVERY = 10
     LEAVING = 11
-    """The leader leaves the cluster: its sealed segments follow, so that any partition can move."""
+    """The leader is leaving the cluster. Its sealed segments move too, so this works for any partition."""
 
 
 class ResourceType(IntEnum):
@@ -85,7 +85,7 @@ class CommandListener:
 class NewPartition:
     """A partition to create, with its assigned nodes. The first of them leads its first segment.
 
-    ``members`` are those of them that hold the first segment, its leader first; empty means all.
+    ``members`` are the assigned nodes that hold the first segment, its leader first; empty means all.
     """
 
     assigned: list[int] = field(Array(Int32), "0+")

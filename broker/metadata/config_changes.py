@@ -65,7 +65,7 @@ class ConfigPlanner:
         self._node_id = node_id
 
     def plan(self, alteration: Alteration) -> SetConfigs:
-        """The command that makes the changes; without configs if there is nothing to do.
+        """The command that makes the changes. It has no configs if there is nothing to do.
 
         Raises InvalidRequest, InvalidTopic, InvalidConfig or UnknownTopicOrPartition.
         """

@@ -63,7 +63,7 @@ FIRST_FEATURE_LEVEL = 1
 FIRST_SEGMENT_ID = 1
 FIRST_EPOCH = 0
 HIGHEST_FIRST_EPOCH = 2**30
-"""An epoch has 31 bits: room is left for it to rise."""
+"""An epoch has 31 bits. This leaves room for it to grow."""
 MAX_PRODUCER_ID = 2**63 - 1
 MAX_REMOVED_NODES = 65_536
 """How many removed ids are kept to prevent reuse. Each removal is manual, so no cluster gets near this."""
@@ -118,7 +118,7 @@ class NodeInUse(KafkaError):
 
 
 class FeatureLevelRefused(KafkaError):
-    """The feature level would fall, or is higher than some node of the cluster knows."""
+    """The feature level would decrease, or is higher than some node supports."""
 
     code = ErrorCode.FEATURE_UPDATE_FAILED
 
@@ -229,7 +229,7 @@ class ClusterImage:
         return at_once(self.snapshot_in_steps())
 
     def snapshot_in_steps(self) -> Steps[bytes]:
-        """The same in steps. No command may be applied meanwhile."""
+        """Like `snapshot`, in steps. No command may be applied meanwhile."""
         return encode_image(self)
 
     @classmethod
@@ -244,7 +244,7 @@ class ClusterImage:
         at_once(self.load_in_steps(snapshot))
 
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
-        """The same in steps. Until the last one the image stays as it was."""
+        """Like `load`, in steps. The image is unchanged until the last step."""
         decoded = yield from decode_image(snapshot)
         self._shared = decoded.shared
         self.applied_index = decoded.applied_index
@@ -559,7 +559,7 @@ class ClusterImage:
 
 
 def _changed(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:
-    """Configs after changes; a value of None removes one. A new dict: others may hold the old one."""
+    """Apply changes to a copy of the configs, since others may hold the original. None removes a config."""
     changed = dict(configs)
     for change in changes:
         if change.value is None:

@@ -28,11 +28,11 @@ class NodeImage:
     software_version: str
     highest_feature_level: int
     is_live: bool = True
-    """Whether its session hasn't ended since: only live nodes are shown to clients and given new partitions."""
+    """Whether its session is active. Only live nodes are shown to clients and given new partitions."""
 
 
 class RolledOver(NamedTuple):
-    """What a rollover made: the segment that it sealed, and the one that it opened."""
+    """A rollover's result: the segment that it sealed, and the one that it opened."""
 
     sealed: SealedSegment
     open: OpenSegment

@@ -113,7 +113,7 @@ def _takers(image: ClusterImage) -> list[int]:
 def takers_of_segment(
     image: ClusterImage, topic: TopicImage, partition: PartitionImage, facts: SealedSegment
 ) -> list[int]:
-    """The live nodes that could hold a sealed segment, too, the best first.
+    """The live nodes that could receive a sealed segment, best first.
 
     They take turns, segment by segment. A compacted topic's segments go only to its leader, which needs them all.
     """
@@ -125,7 +125,7 @@ def takers_of_segment(
 
 
 def _live_ring(image: ClusterImage) -> list[int]:
-    """Where new partitions go. While all nodes drain, they go to any."""
+    """The nodes for new partitions. If all nodes are draining, any of them is used."""
     ring = _takers(image) or [node.id for node in image.live_nodes]
     if not ring:
         raise InvalidReplicationFactor("no node of the cluster is live")

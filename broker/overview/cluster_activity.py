@@ -124,7 +124,7 @@ class ClusterActivity:
                     yield group
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:
-        """When records were written, in ms since 1970, as the nodes that hold them say.
+        """When records were written, in ms since 1970, according to the nodes that hold them.
 
         Without an answer, a record counts as the newest of its sealed segment. In an open segment it is left out.
         """

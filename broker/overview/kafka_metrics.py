@@ -117,7 +117,7 @@ class KafkaMetrics:
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
             in_sync = sum(map(self._image.is_live, opened.members))
-            if opened.leader in self._activity.nodes:  # rate() would take a guess that is too low for a reset
+            if opened.leader in self._activity.nodes:  # rate() would mistake a low estimate for a reset
                 self._add(CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(OLDEST_OFFSET, labels, partition.log_start_offset)
             self._add(LEADER, labels, opened.leader)

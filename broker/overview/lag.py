@@ -14,19 +14,19 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.groups")
 
 BEHIND_S = 30
-"""A group is behind from this lag on. Clients commit every 5 seconds by default."""
+"""A group counts as behind at this lag. Clients commit every 5 seconds by default."""
 CAUGHT_UP_S = 15
 """It has caught up below this lag. The gap keeps a group near the limit from filling the log."""
 MAX_BEHIND = 100
-"""Groups and topics that the log follows."""
+"""The limit on lagging group and topic pairs that are tracked for the log."""
 MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
-"""Reads for all groups together."""
+"""The limit on reads for all groups together."""
 
 
 class Lag(NamedTuple):
-    """What a group hasn't read of a topic."""
+    """A group's lag in one topic."""
 
     group: str
     topic: str

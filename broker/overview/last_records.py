@@ -1,4 +1,4 @@
-"""The last records of a topic, read as any client would. Only for people at this machine, while there are no logins."""
+"""The last records of a topic, read as any client would. Local users only, because there is no authentication yet."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ async def _read(consumer: Consumer) -> list[Record]:
 
 
 def as_text(data: bytes | None) -> str | None:
-    """Bytes as a person reads them: UTF-8, or else hexadecimal digits."""
+    """Render bytes as UTF-8, or as hex if that fails."""
     if data is None:
         return None
     shown = data[: MAX_CHARACTERS * 4]

@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 MAX_GROUPS = 1_000
 """The limit on groups in one response."""
 MAX_GROUP_OFFSETS = 50_000
-"""Their committed offsets and members, all together."""
+"""The limit on committed offsets and members in one response."""
 
 
 class OwnActivity:
-    """Answers other nodes, and this one itself."""
+    """Answers activity requests from any node, including this one."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""When records were written: the node that holds a record looks at its batch, and unpacks nothing."""
+"""Looks up when records were written. The node that holds a record reads its batch header, without unpacking."""
 
 from __future__ import annotations
 

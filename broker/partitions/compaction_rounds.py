@@ -128,7 +128,7 @@ class CompactionRounds:
             segments = list(partition.chain.sealed)
             for facts in segments:
                 if facts.first_offset < newest.end_offset:
-                    # without the last one, readers would find nothing between it and an open segment that is empty
+                    # keep the last segment, or readers would find nothing before an empty open segment
                     await self._compact(partition, files, facts, newest, may_leave=facts is not segments[-1])
         except _SegmentsGone:
             return

@@ -44,7 +44,7 @@ async def move_active_partitions(
 
 
 def _may_move(partition: Partition) -> bool:
-    """Groups move too. Other compacted topics stay: every restart would copy all their segments."""
+    """Whether a partition moves. Of compacted topics, only the groups' does: a move copies all segments."""
     config = partition.config
     return partition.is_open and (config.travels or (config.is_reserved and config.rotates))
 

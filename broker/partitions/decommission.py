@@ -32,7 +32,7 @@ ROLLOVERS_AT_ONCE = 50
 
 
 class Decommission:
-    """Used on the event loop."""
+    """Moves a leaving node's data to other nodes. Used on the event loop."""
 
     def __init__(
         self, me: Identity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, copies: SegmentCopies,
@@ -62,7 +62,7 @@ class Decommission:
         self._until_s = asyncio.get_running_loop().time() + ASKED_FOR_S
         if self._task is None or self._task.done():
             logger.info("this node is leaving the cluster: handing over its partitions and segments")
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="decommission this node")
+            self._task = asyncio.get_running_loop().create_task(self._run(), name="decommissioning this node")
         left = EmptyNodeResponse(problem=self._problem)
         async for _, _, partition in self._turns.each(list(self._image.partitions())):
             left.partitions_led += partition.open.leader == self._me.node_id

@@ -61,7 +61,7 @@ async def _record(
             await asyncio.sleep(RETRY_S)
     if count:
         logger.warning(
-            "the metadata was older than the files of %s-%d: recorded %d segment(s) found on disk, up to offset %d",
+            "the metadata was older than the files of %s-%d: recorded the segments found on disk (%d), up to offset %d",
             topic.name, index, count, partition.open.first_offset,
         )  # fmt: skip
 

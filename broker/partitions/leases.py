@@ -46,7 +46,7 @@ class Leases:
             logger.warning("no controller has answered for lease.ms: this node's partitions refuse records")
 
     def follow(self, index: int, command: Any, result: Any) -> None:
-        """Count the segments that this node leads from now on, and those that it doesn't any more."""
+        """Count the leases that this node gains and loses."""
         led = self._image.led_counts[self._me.node_id]
         if led != self._led and self._was_valid:
             self._metrics.count_leases("granted" if led > self._led else "revoked", abs(led - self._led))

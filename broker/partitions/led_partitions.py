@@ -98,7 +98,7 @@ class LedPartitions:
 
     @property
     def node_id(self) -> int:
-        """The node that leads them: this one."""
+        """This node's id."""
         return self._me.node_id
 
     def get(self, topic: TopicKey, index: int) -> Partition | None:

@@ -87,7 +87,7 @@ class Monitor:
 
         Otherwise an unready node might never get the request that shows that it has recovered.
         """
-        with contextlib.suppress(KafkaError):  # it can't, and the log and /readyz say so already
+        with contextlib.suppress(KafkaError):  # still failing; the log and /readyz already report it
             await self._proposer.propose(SetFeatureLevel(level=self._image.feature_level))
 
     async def check_retention(self) -> None:

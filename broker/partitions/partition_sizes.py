@@ -1,4 +1,4 @@
-"""How much of each partition lies on this node: the open segment if it leads it, and the sealed ones that it holds."""
+"""How much of each partition is on this node: the open segment if it leads it, and the sealed ones that it holds."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def held_of(topic: TopicImage, index: int, led: LedPartitions) -> Held | None:
     entries = sum(facts.end_offset - max(facts.first_offset, start) for facts in here)
     size_bytes = sum(facts.size_bytes for facts in here)
     opened = led.by_id.get(topic.id, {}).get(index) if is_led else None
-    if opened is not None:  # else it has no open log yet
+    if opened is not None:  # otherwise it has no open log yet
         log = opened.log
         entries += log.end_offset - max(log.facts.first_offset, start)
         size_bytes += log.position

@@ -66,7 +66,7 @@ class Rebalancing:
             self._balance = Balance()
         moves = await self._turns.run(self._balance.look(self._image, self._settings))
         if moves:
-            logger.info("nodes have joined or left: moving %d partition(s) to balance the leaders", len(moves))
+            logger.info("nodes have joined or left: balancing the leaders (partitions to move: %d)", len(moves))
             await self._move(self._balance, moves)
 
     async def _move(self, balance: Balance, moves: Sequence[Move]) -> None:

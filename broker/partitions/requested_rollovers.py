@@ -35,7 +35,7 @@ ASK_TIMEOUT_MS = 12_000
 
 
 class RequestedRollovers:
-    """Used on the event loop."""
+    """Carries out rollover requests. Used on the event loop."""
 
     def __init__(
         self,

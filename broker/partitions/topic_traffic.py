@@ -1,4 +1,4 @@
-"""How much this node has appended to each topic. Appends count nothing: the ends of the logs tell."""
+"""How much this node has appended to each topic. It is derived from the log ends, so appends pay nothing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.partition import Partition
 
 MAX_TOPICS = 250
-"""Topics with series of their own. A scrape writes them in one turn of the event loop."""
+"""How many topics get their own series. A scrape writes them in one turn of the event loop."""
 OTHER_TOPICS = "(other)"
 """The label for the sum of the rest. No topic can have this name."""
 
@@ -37,7 +37,7 @@ class TopicTraffic:
         self._counted[partition] = traffic, partition.high_watermark, partition.high_position
 
     def count(self, partition: Partition) -> None:
-        """Add what was appended since the last call. A failed sync shortens the log, but no counter goes back."""
+        """Add what was appended since the last call. A failed sync shortens the log, but no counter decreases."""
         if partition in self._counted:
             traffic, offset, position = self._counted[partition]
             traffic.entries += max(0, partition.high_watermark - offset)

@@ -15,7 +15,7 @@ import time
 MAX_SEGMENT_FILES = 16_384
 #: The minimum that a node needs.
 LEAST_FILES = 16
-#: For pages, other nodes, the metadata log, and connections that are about to be turned away.
+#: Reserved for HTTP, other nodes, the metadata log, and connections that are about to be refused.
 OTHER_FILES = 192
 #: Tried in this order if the soft limit can't be raised to the hard one (macOS says "unlimited" and then refuses it).
 FALLBACK_FILE_LIMITS = (65_536, 10_240)

@@ -74,7 +74,7 @@ def naming_setting(name: str, address: HostPort) -> Iterator[None]:
 
 
 def by_holder(port: int) -> str:
-    """Who listens on a port: ``" by process 12 (…)"``, or an empty text if /proc doesn't say."""
+    """Who listens on a port: ``" by process 12 (…)"``, or an empty string if /proc doesn't say."""
     sockets = {f"socket:[{inode}]" for inode in _listening_inodes(port)}
     for folder in Path("/proc").glob("[0-9]*") if sockets else ():
         try:

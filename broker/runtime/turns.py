@@ -106,7 +106,7 @@ class Turns:
 
 
 def at_once(steps: Steps[T]) -> T:
-    """Do the steps without a pause, because they are few; returns their result."""
+    """Run a few steps without yielding, and return their result."""
     while True:
         try:
             next(steps)

@@ -48,7 +48,7 @@ class Deferred:
 
 
 class Deadlines:
-    """Buckets of waits by the grain in which they end. ``expire`` is called every grain by the node."""
+    """Waits, bucketed by deadline. The node calls ``expire`` once every `DEADLINE_GRAIN_S`."""
 
     __slots__ = ("_buckets",)
 
@@ -65,7 +65,7 @@ class Deadlines:
         return bucket
 
     def remove(self, owner: object, bucket: int) -> None:
-        """The wait of ``owner`` has ended by itself."""
+        """Cancel the deadline of ``owner``, whose wait has ended."""
         waits = self._buckets.get(bucket)
         if waits is not None:
             waits.pop(owner, None)
@@ -92,7 +92,7 @@ class Deadlines:
 class Alarms:
     """Calls back with a group's id and the time once its deadline has come. Used on the event loop.
 
-    That may be `ALARM_GRAIN_MS` late, never early; later if so many fire that it takes several turns of the loop.
+    The call is never early. It may be `ALARM_GRAIN_MS` late, or more if many alarms fire at once.
 
     A postponed deadline isn't searched for. The old one fires, and the alarm is armed again then.
     """

@@ -178,7 +178,7 @@ class Dispatcher:
         try:
             header, position = decode_request_header(frame, 0)
         except MalformedMessage as error:
-            connection.refuse(f"no Kafka request: {error}")
+            connection.refuse(f"not a Kafka request: {error}")
             return None
         route = self._find_route(connection, header.api_key, header.api_version, header.correlation_id)
         if route is None:

@@ -176,7 +176,7 @@ def count_errors(response: Any, api_key: int, metrics: Metrics) -> None:
 
 
 def errors_counted(response: Any, api_key: int, metrics: Metrics) -> Steps[None]:
-    """The same in steps, one struct at a time."""
+    """Like `count_errors`, in steps, one struct at a time."""
     return _count(response, _places(schema_of(type(response))), api_key, metrics)
 
 

@@ -27,7 +27,7 @@ MAX_HEAD_BYTES = 8 << 10
 MAX_CONNECTIONS = 64
 #: The limit on log lines per second about refusals.
 REFUSAL_LINES_PER_S = 1
-#: From the connect to the end of the first request's head.
+#: The time allowed from connecting to the end of the first request's head.
 HEAD_TIMEOUT_S = 10.0
 #: From an answer to the end of the next request's head: longer than the usual scrape interval of 60 s.
 IDLE_TIMEOUT_S = 90.0
@@ -71,7 +71,7 @@ class HttpRequest:
 
 @dataclass(slots=True)
 class HttpResponse:
-    """What a page answers. If there is a ``stream``, it follows the body until it ends or the client goes."""
+    """A page's response. If there is a ``stream``, it follows the body until it ends or the client leaves."""
 
     status: int
     body: bytes
@@ -269,7 +269,7 @@ class HttpConnection(asyncio.Protocol):
     async def _send_stream(
         self, request: HttpRequest, response: HttpResponse, stream: AsyncGenerator[bytes, None]
     ) -> None:
-        """Send what the stream gives as it comes, no faster than the client reads. The end closes the connection."""
+        """Send the stream no faster than the client reads, then close the connection."""
         self._streaming = asyncio.current_task()
         async with aclosing(stream):
             if self._transport is None:
@@ -344,7 +344,7 @@ class HttpServer:
     async def start(self) -> None:
         """Listen. Raises OSError if the address is unavailable. Call ``stop`` even after an error or cancellation."""
         self.loop = asyncio.get_running_loop()
-        # one that starts serving at once suspends before it is handed out, and a cancelled caller could never close it
+        # start serving separately: otherwise a caller that is cancelled here could never close the server
         self._server = await self.loop.create_server(
             lambda: HttpConnection(self), self._host, self._port, start_serving=False
         )
@@ -372,7 +372,7 @@ class HttpServer:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port; after ``start`` the port that was really taken."""
+        """Host and port. After ``start``, the port is the one that was actually bound."""
         return self._host, self._port
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:

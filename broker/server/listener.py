@@ -37,7 +37,7 @@ ACCEPTS_PER_TURN = 32
 IDLE_CHECK_S = 1.0
 #: After this time, a waiting request is dropped if its client has left.
 HANG_UP_AFTER_S = 2.0
-#: How long one turn of the event loop handles requests that a client has sent at once. Then it is others' turn.
+#: How long one client's pipelined requests may hold the event loop before others get a turn.
 MAX_TURN_S = 0.005
 #: A request that comes this long after the one before is answered at once, and not together with others.
 ALONE_FOR_S = 50e-6
@@ -105,7 +105,7 @@ class Listener:
         self.closing_lines = LogBudget(CLOSING_LINES_PER_S)
 
     def change_limits(self, limits: ConnectionLimits) -> None:
-        """Apply other limits from now on."""
+        """Apply new limits."""
         self.limits = limits
         self.memory.max_bytes = limits.buffered_bytes
 

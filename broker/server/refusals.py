@@ -16,7 +16,7 @@ def describe_first_bytes(start: bytes, max_frame_bytes: int, *, is_first: bool) 
     if foreign is not None:
         return f"this looks like {foreign}; {_ADVICE[foreign]}"
     size = int.from_bytes(start[:4], "big", signed=True)
-    what = "no Kafka request" if is_first else "no valid frame"
+    what = "not a Kafka request" if is_first else "not a valid frame"
     if size > max_frame_bytes:
         return f"{what}: a frame of {size} bytes is announced, socket.request.max.bytes is {max_frame_bytes}"
     return f"{what}: a frame of {size} bytes is announced"

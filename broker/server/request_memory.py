@@ -79,7 +79,7 @@ class Waiting(Protocol):
     """A connection that has stopped reading because memory is short."""
 
     def resume_after_memory(self) -> None:
-        """Read on."""
+        """Resume reading."""
         ...
 
 

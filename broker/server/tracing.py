@@ -1,4 +1,4 @@
-"""Where the time of a request goes: samples for ``/metrics``, and the slow-request log.
+"""Request timing: samples for ``/metrics``, and the slow-request log.
 
 Tracing is too expensive for every request, and even asking "is it on?" would slow down the hot path. So a `Tracer`
 takes the dispatcher's place on the connections that it traces, and steps out again when it is done.
@@ -53,7 +53,7 @@ class Trace:
     disk_s: float = 0.0
 
     def phases(self, sent_at: float) -> dict[str, float]:
-        """The seconds of each phase. They add up to the whole time."""
+        """The duration of each phase, in seconds. They add up to the total."""
         return {
             "handling": self.handled_at - self.began_at,
             "waiting": self.waited_s - self.disk_s,
@@ -94,7 +94,7 @@ class Tracer:
         self._timer = asyncio.get_running_loop().call_later(SAMPLE_EVERY_S, self.start_sampling)
 
     def stop_sampling(self) -> None:
-        """Choose no more connections."""
+        """Stop sampling new connections."""
         if self._timer is not None:
             self._timer.cancel()
 
@@ -119,7 +119,7 @@ class Tracer:
         outgoing.traces.add(trace)
 
     def record(self, trace: Trace, connection: Connection) -> None:
-        """The answer has left, or the connection is closed: count the request, and log it if it was slow."""
+        """Count a request once its response is sent or its connection closes. Log it if it was slow."""
         now_s = self.now()
         phases = trace.phases(now_s)
         self._listener.metrics.count_phases(trace.api, phases)

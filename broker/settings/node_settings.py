@@ -97,13 +97,13 @@ class Settings:
     gateway_listen: Address | None = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         None,
-        "The address of the gateway: one port that answers for the whole cluster, so clients need to reach no other. "
+        "The address of the gateway: one port that answers for the whole cluster, so clients don't need any other. "
         "Unset: this node has no gateway.",
     )
     gateway_advertised_listener: Address | None = ours(  # noqa: RUF009
         AddressText(least_port=1),
         None,
-        "The address that clients of the gateway are told, for example that of a load balancer. Unset: the address at "
+        "The address advertised to the gateway's clients, for example that of a load balancer. Unset: the address at "
         "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
     )
     internal_listen: Address = ours(  # noqa: RUF009
@@ -431,7 +431,7 @@ class Settings:
         "addresses as JSON.",
     )
 
-    #: Where each value came from that isn't a default, by dotted name.
+    #: The source of each non-default value, by dotted name.
     sources: dict[str, Source] = dataclasses.field(default_factory=dict)
     #: Kafka's name for each setting that was given under that name.
     given_as: dict[str, str] = dataclasses.field(default_factory=dict)
@@ -439,10 +439,10 @@ class Settings:
     without_effect: dict[str, Any] = dataclasses.field(default_factory=dict)
     #: The file that was read, if any.
     file: str | None = None
-    #: What was set for all nodes at run time, and what for this one, by dotted name.
+    #: The run-time values for all nodes and for this one, by dotted name.
     for_all_nodes: dict[str, Any] = dataclasses.field(default_factory=dict)
     for_this_node: dict[str, Any] = dataclasses.field(default_factory=dict)
-    #: The rows of a topic without configs of its own, once somebody has asked (see `topic_configs.describe`).
+    #: Cached rows for a topic without overrides (see `topic_configs.describe`).
     inherited_configs: tuple[Any, ...] = ()
     _at_start: dict[str, Any] = dataclasses.field(default_factory=dict)
 
@@ -510,7 +510,7 @@ class Settings:
     def change(self, for_all_nodes: Mapping[str, str], for_this_node: Mapping[str, str]) -> None:
         """Replace all values that were set at run time. Those for this node win over those for all nodes.
 
-        A value that isn't valid in this version, because another one has stored it, is left out with a warning.
+        A value that another version stored is ignored with a warning if it isn't valid in this one.
         """
         self.inherited_configs = ()
         for name, value in self._at_start.items():

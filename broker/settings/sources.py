@@ -31,7 +31,7 @@ KAFKAS_NAMES = {
     "log.retention.minutes": "log.retention.ms",
     "log.roll.hours": "log.roll.ms",
 }
-#: Those that are times, in other units than ours.
+#: Kafka's time settings that use a different unit from ours.
 MS_PER_UNIT = {"log.retention.hours": 3_600_000, "log.retention.minutes": 60_000, "log.roll.hours": 3_600_000}
 #: What people probably mean by these names.
 MEANT_NAMES = {"host": "listen", "port": "listen"}
@@ -154,7 +154,7 @@ def _is_service_link(variable: str, text: str) -> bool:
 
 
 def origin_in_words(name: str, source: Source, file: str | None) -> str:
-    """The source in words, with the flag, variable or file that said so."""
+    """The source in words, with the flag, variable or file that set it."""
     dashes = name.replace(".", "-")
     match source:
         case Source.DEFAULT:
@@ -202,7 +202,7 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
 
     ``num.partitions = 3``, ``"num.partitions" = 3`` and ``[num] partitions = 3`` are the same to TOML and to us.
     """
-    import tomllib  # late: most nodes start without a file
+    import tomllib  # imported lazily: most nodes start without a file
 
     try:
         with open(path, "rb") as stream:

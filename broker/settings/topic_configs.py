@@ -291,7 +291,7 @@ def _segment_ms(age_ms: int, retention_ms: int, compaction: Compaction | None) -
 def inherited_text(name: str, settings: Settings) -> str:
     """The value of a config if the topic doesn't set it."""
     config = find_topic_config(name)
-    assert config is not None, "it was found before"
+    assert config is not None, "the config's name was already validated"
     return _inherited(config, settings)[0].value or ""
 
 
@@ -325,7 +325,7 @@ def _inherited_row(config: TopicConfig, settings: Settings) -> ConfigRow:
 def _with_own(row: ConfigRow, own: str) -> ConfigRow:
     """The same config of a topic that sets it."""
     config = find_topic_config(row.name)
-    assert config is not None, "it has a row"
+    assert config is not None, "every config row has a definition"
     value, source = config.type.render(config.type.parse(own)), ConfigSource.TOPIC
     return row._replace(value=value, source=source, synonyms=(Synonym(row.name, value, source), *row.synonyms))
 

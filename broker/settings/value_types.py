@@ -55,7 +55,7 @@ class ValueType(Protocol):
 class Integer:
     """A whole number between two bounds, both included.
 
-    ``but_not``: one between them that isn't allowed either.
+    ``but_not`` excludes one value in that range.
     """
 
     def __init__(
@@ -195,7 +195,7 @@ class Text:
 
 
 class AnyText:
-    """Any text, even an empty one. Nothing here reads it."""
+    """Any string, even an empty one. The node doesn't use it."""
 
     allowed = "any text"
 

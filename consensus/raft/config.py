@@ -9,7 +9,7 @@ from walrusmq.consensus.raft.configuration import Configuration
 MAX_SNAPSHOT_BYTES = 1 << 30
 """The largest snapshot. 20,000 partitions take a few MB."""
 MAX_APPLIED_AT_ONCE = 500
-"""The most committed entries in one Ready, so that others get their turn."""
+"""The limit on committed entries in one Ready, so that others get their turn."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,8 +23,8 @@ class RaftConfig:
     election_least_s: float = 0.6
     election_most_s: float = 1.2
     message_bytes: int = 1 << 20
-    """The most bytes of entries in one message, unless a single entry is larger."""
+    """The limit on bytes of entries in one message, unless a single entry is larger."""
     piece_bytes: int = 1 << 18
-    """The most bytes of a snapshot in one message."""
+    """The limit on snapshot bytes in one message."""
     uncommitted_bytes: int = 64 << 20
-    """The most uncommitted bytes that a leader accepts."""
+    """The limit on uncommitted bytes that a leader accepts."""

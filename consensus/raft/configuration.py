@@ -140,7 +140,7 @@ class Configuration:
             raise ChangeRefused(f"node {node_id} is the only voter")
 
     def _promoted(self, node_ids: tuple[int, ...]) -> Configuration:
-        assert node_ids, "somebody is promoted"
+        assert node_ids, "at least one learner must be promoted"
         for node_id in node_ids:
             known = self.member(node_id)
             if known is None:

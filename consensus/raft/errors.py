@@ -1,4 +1,4 @@
-"""Why the Raft core refuses something. Nothing has changed then."""
+"""The errors of the Raft core. A refused operation changes nothing."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class NotLeader(Exception):
 
 
 class TooMuchUncommitted(Exception):
-    """Too much is uncommitted to take more."""
+    """The leader has too many uncommitted entries to accept more."""
 
 
 class ChangeRefused(Exception):

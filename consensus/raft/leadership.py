@@ -1,4 +1,4 @@
-"""The work of a leader: it takes entries, replicates them, and knows when a majority has them."""
+"""The leader's role: it accepts entries, replicates them, and tracks when a majority has them."""
 
 from __future__ import annotations
 

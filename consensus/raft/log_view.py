@@ -81,7 +81,7 @@ class LogView:
     def common_index(self, index: int, term: int) -> int:
         """The last index up to ``index`` whose term is at most ``term``. The two logs may agree up to there.
 
-        Of two logs that differ in an entry, the one with the greater term can't be right up to there.
+        Terms never decrease along a log, so entries with a greater term can't match the other log.
         """
         index = min(index, self.last_index)
         while index > self.prev_index:

@@ -111,9 +111,9 @@ class RaftNode:
     def forget_unsynced(self) -> None:
         """Drop the unsynced entries after a disk error. Only valid if this node is the sole member.
 
-        Nobody else has any of it, and nothing of it was confirmed.
+        No other node has these entries, and none of them was acknowledged.
         """
-        assert len(self.configuration.members) == 1, "others may have it"
+        assert len(self.configuration.members) == 1, "other members may have these entries"
         self.log.cut_from(self.log.persisted_index + 1)
         self._saved_index = self.log.last_index
 
@@ -124,7 +124,7 @@ class RaftNode:
 
     @property
     def leadership(self) -> Leadership | None:
-        """The work as the leader. None if this node doesn't lead."""
+        """The leader state. None if this node doesn't lead."""
         return self._leadership
 
     @property
@@ -139,7 +139,7 @@ class RaftNode:
 
     @property
     def quorum_confirmed_s(self) -> float:
-        """When the last round began that a majority has confirmed. -inf if this node doesn't lead."""
+        """The start of the last round that a majority confirmed. -inf if this node doesn't lead."""
         return float("-inf") if self._leadership is None else self._leadership.rounds.confirmed_began_s
 
     def propose(self, payload: bytes) -> tuple[int, int]:
@@ -331,7 +331,7 @@ class RaftNode:
             self._campaign(now_s)
             return
         self.vote = self.node_id
-        self._saved_hard_state = HardState(self.term, self.vote)  # as good as saved: nobody is there to ask for it
+        self._saved_hard_state = HardState(self.term, self.vote)  # no need to save it: there are no peers
         self.commit = self.log.last_index
         self._lead(now_s, self.log.last_index)
 

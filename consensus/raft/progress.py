@@ -6,9 +6,9 @@ from collections import deque
 from enum import Enum
 
 MAX_IN_FLIGHT_MESSAGES = 64
-"""The most unanswered messages with entries."""
+"""The limit on unacknowledged messages with entries."""
 MAX_IN_FLIGHT_BYTES = 8 << 20
-"""The same by size."""
+"""The same limit in bytes."""
 
 
 class Stage(Enum):

@@ -1,4 +1,4 @@
-"""The promises of a follower about entries that it hasn't synced yet."""
+"""A follower's pending acknowledgements, for entries that it hasn't synced yet."""
 
 from __future__ import annotations
 

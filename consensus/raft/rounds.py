@@ -20,7 +20,7 @@ class _Read(NamedTuple):
 
 
 class Rounds:
-    """The number of the last round. Each term begins with 1."""
+    """Tracks the leader's rounds. They are numbered from 1 in each term."""
 
     __slots__ = ("_began_s", "_reads", "confirmed", "confirmed_began_s", "is_wanted", "latest")
 

@@ -35,7 +35,7 @@ class HardState(NamedTuple):
 class Snapshot(NamedTuple):
     """The state after the entry at ``last_index``, which was of ``last_term``, and the group's members then.
 
-    ``configuration`` is encoded; empty stands for the group of one that wrote none.
+    ``configuration`` is encoded. It is empty for a group that has only ever had one member.
     """
 
     last_index: int
@@ -156,10 +156,10 @@ MESSAGE_TYPES = (
 
 
 class Mark(NamedTuple):
-    """What a Ready asks to persist, as `RaftNode.persisted` takes it back."""
+    """Identifies what a Ready persists. Pass it to `RaftNode.persisted`."""
 
     last_index: int
-    """Of the last entry, or of the snapshot; 0 if there was neither."""
+    """The index of the last entry or the snapshot; 0 if there was neither."""
     last_term: int
     hard_state: HardState | None
 

@@ -75,8 +75,7 @@ class Acceptor:
         address = listening.getsockname()
         loop = asyncio.get_running_loop()
         try:
-            # one that starts serving at once suspends before it is handed out, and a cancelled caller could never
-            # close it
+            # start serving separately: otherwise a caller that is cancelled here could never close the server
             self._server = await loop.create_server(
                 lambda: AcceptedConnection(self, self._hello_for, self._receiver, self._limits, self._counters),
                 sock=listening,
@@ -140,7 +139,7 @@ class Acceptor:
                 del self._by_peer[peer.node_id]
 
     def refused(self, connection: AcceptedConnection, reason: str, why: str) -> None:
-        """Count a refused connection, and log it now and then.
+        """Count a refused connection, and log it with rate limiting.
 
         Nothing is logged while this node is joining: others connect as soon as they know of it.
         """
@@ -151,7 +150,7 @@ class Acceptor:
         if self.now_ms() - self._logged_ms < REFUSAL_LOG_MS:
             return
         logger.warning(
-            "closed %d connection(s) to internal.listen, the last from %s: %s",
+            "closed connections to internal.listen (%d), the last from %s: %s",
             self._refusals_since_log,
             connection.peer_address,
             why,

@@ -1,4 +1,4 @@
-"""How long to wait before a retry. The time doubles up to a limit, and is random, so that nodes spread out."""
+"""Exponential backoff, with jitter so that nodes don't all retry at once."""
 
 from __future__ import annotations
 

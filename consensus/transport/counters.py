@@ -16,7 +16,7 @@ class TransportCounters:
     raft_messages_received: int = 0
     #: not_connected, queue_full or too_large
     raft_messages_dropped: Counter[str] = field(default_factory=Counter)
-    #: Open now.
+    #: Currently open connections.
     connections_dialed: int = 0
     connections_accepted: int = 0
     #: Connections to other nodes after their hello.

@@ -59,7 +59,7 @@ class OtherCluster(HelloRefused):
 
 
 class NotJoined(OtherCluster):
-    """The other node isn't in a cluster yet. This passes when it has joined."""
+    """The other node isn't in a cluster yet. The error clears once it has joined."""
 
     code = HelloError.NOT_JOINED
 

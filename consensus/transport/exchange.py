@@ -45,7 +45,7 @@ class Exchange(Generic[T]):
         return self._waiting.pop(correlation_id)
 
     def end(self) -> list[T]:
-        """Take all unanswered requests, because no response will come any more."""
+        """Take all unanswered requests, because no more responses will arrive."""
         waiting = list(self._waiting.values())
         self._waiting.clear()
         return waiting

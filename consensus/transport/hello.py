@@ -79,7 +79,7 @@ class Peer:
 
 
 class DialerHello:
-    """The side that asks. ``start`` gives the first frame, ``received`` takes the answers; then ``peer`` is set."""
+    """The dialing side. ``start`` gives the first frame, ``received`` takes the responses; then ``peer`` is set."""
 
     def __init__(
         self, identity: Identity, purpose: Purpose, expected_node_id: int, secret: Secret | None, nonce: bytes
@@ -174,7 +174,7 @@ class DialerHello:
 
 
 class AcceptorHello:
-    """The side that answers. ``received`` takes frames and gives the answers; then ``peer`` or ``refusal`` is set.
+    """The accepting side. ``received`` takes frames and returns responses; then ``peer`` or ``refusal`` is set.
 
     After a refusal, the caller sends the response and closes the connection.
     """

@@ -36,7 +36,7 @@ class Keepalive:
         self._is_pinged = False
 
     def check(self, now_ms: float, *, is_waiting: bool) -> Verdict:
-        """Judge the peer. ``is_waiting``: a response is due. PING comes once in each silence."""
+        """Judge the peer. ``is_waiting``: a response is due. PING is returned once per silent period."""
         passed_ms = min(now_ms - self._checked_ms, 2 * self._check_ms)
         self._checked_ms = now_ms
         self._idle_ms += passed_ms

@@ -71,7 +71,7 @@ class Link:
         self._task = asyncio.get_running_loop().create_task(self._run(), name=name)
 
     def heard_of(self, told_address: Address | None) -> None:
-        """The node was heard, and may have said where it is. Retry without waiting."""
+        """Retry immediately, because the node has been heard from. It may have announced a new address."""
         if told_address is not None:
             self._announced_address = told_address
         self._wake.set()

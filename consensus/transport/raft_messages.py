@@ -35,7 +35,7 @@ from walrusmq.protocol.messages.internal.raft_messages import (
 )
 
 MESSAGE_BYTES = 96
-"""The most bytes of a message without its payloads."""
+"""The maximum size of a message without its payloads."""
 
 
 class Form(NamedTuple):
@@ -68,7 +68,7 @@ def purpose_of(message: Message) -> Purpose:
 
 
 def message_bytes(message: Message) -> int:
-    """The approximate size of a message. It isn't larger than this."""
+    """An upper bound on the size of a message."""
     match message:
         case AppendRequest(entries=entries):
             return MESSAGE_BYTES + sum(ENTRY_HEADER_BYTES + len(entry.payload) for entry in entries)

@@ -270,6 +270,6 @@ async def _call(connection: DialedConnection, request: Any, timeout_ms: float) -
 
 
 def _in_words(error: OSError) -> str:
-    """The reason of an OSError, without the address."""
+    """The reason for an OSError, without the address."""
     number = error.errno or 0
     return os.strerror(number) if number > 0 else error.strerror or str(error)

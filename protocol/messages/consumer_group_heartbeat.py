@@ -16,7 +16,7 @@ class TopicPartitions:
 
 @message(api_key=68, kind="request", versions="0-1", flexible="0+")
 class ConsumerGroupHeartbeatRequest:
-    """What has changed with a member; epoch 0 joins, -1 leaves, -2 leaves for a while as a static member."""
+    """A member's changes. Epoch 0 joins, -1 leaves, and -2 leaves temporarily as a static member."""
 
     group_id: str = field(String, "0+")
     member_id: str = field(String, "0+")

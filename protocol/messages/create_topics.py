@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class CreatableReplicaAssignment:
-    """Which nodes hold one partition, where the client wants to say so."""
+    """A manual assignment of one partition to nodes."""
 
     partition_index: int = field(Int32, "0+")
     broker_ids: list[int] = field(Array(Int32), "0+")

@@ -18,6 +18,6 @@ class RequestHeader:
 
 @message(api_key=None, kind="header", versions="0-1", flexible="1+")
 class ResponseHeader:
-    """Which request this is the response to; they come in the order of the requests on a connection."""
+    """Identifies the request that this answers. A connection's responses come in request order."""
 
     correlation_id: int = field(Int32, "0+")

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=12, kind="request", versions="0-4", flexible="4+")
 class HeartbeatRequest:
-    """A member's sign of life in its generation."""
+    """A member's heartbeat for its generation."""
 
     group_id: str = field(String, "0+")
     generation_id: int = field(Int32, "0+")
@@ -18,7 +18,7 @@ class HeartbeatRequest:
 
 @message(api_key=12, kind="response", versions="0-4", flexible="4+")
 class HeartbeatResponse:
-    """All is well, or why the member must join again."""
+    """Success, or the reason why the member must rejoin."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "0+")

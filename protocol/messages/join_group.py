@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class JoinGroupRequestProtocol:
-    """An assignment protocol that the member can use, and what it subscribes to, as the protocol has it."""
+    """An assignment protocol that the member supports, with its subscription in that protocol's encoding."""
 
     name: str = field(String, "0+")
     metadata: bytes = field(Bytes, "0+")

@@ -1,4 +1,4 @@
-"""OffsetDelete: forget a group's offsets of topics that it isn't subscribed to (KIP-496)."""
+"""OffsetDelete: delete a group's offsets for topics that it isn't subscribed to (KIP-496)."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class OffsetFetchRequestGroup:
 
 @message(api_key=9, kind="request", versions="1-10", flexible="6+")
 class OffsetFetchRequest:
-    """Ask for offsets; ``require_stable`` wants an error where a transaction's are pending (KIP-447)."""
+    """Ask for offsets; ``require_stable`` requests an error if transactional offsets are pending (KIP-447)."""
 
     group_id: str = field(String, "0-7")
     topics: list[OffsetFetchRequestTopic] | None = field(Array(OffsetFetchRequestTopic), "0-7", nullable="2-7")

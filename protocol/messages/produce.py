@@ -1,4 +1,4 @@
-"""Produce: append a batch of records to each of some partitions."""
+"""Produce: append record batches to partitions."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class SyncGroupRequestAssignment:
-    """The assignment of one member, as the group's protocol has it."""
+    """The assignment of one member, in the encoding of the group's protocol."""
 
     member_id: str = field(String, "0+")
     assignment: bytes = field(Bytes, "0+")
@@ -16,7 +16,7 @@ class SyncGroupRequestAssignment:
 
 @message(api_key=14, kind="request", versions="0-5", flexible="4+")
 class SyncGroupRequest:
-    """Ask for one's assignment; the leader's request brings everyone's (KIP-559: and the protocol's name)."""
+    """Request this member's assignment. The leader's request carries everyone's. KIP-559 added the protocol name."""
 
     group_id: str = field(String, "0+")
     generation_id: int = field(Int32, "0+")

@@ -63,7 +63,7 @@ class RecordBatch:
 def decode_batch(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPACKED_BYTES) -> RecordBatch:
     """Decode exactly one batch, whose records may unpack to `max_bytes`.
 
-    Raises what Produce answers to anything else: an old message set, several batches, a part of one.
+    Anything else raises the same error as in Produce: an old message set, several batches, or a partial one.
     """
     batch = memoryview(data)
     if len(batch) < HEADER_BYTES:

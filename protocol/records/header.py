@@ -46,7 +46,7 @@ LAST_CODEC = 4
 MAX_SEQUENCE = 2**31 - 1
 
 MAX_RECORDS = 1_000_000
-"""Records in a batch: as many as librdkafka can be told to put into one (`batch.num.messages`)."""
+"""The limit on records per batch: the maximum of librdkafka's `batch.num.messages`."""
 MAX_RECORDS_PER_PACKED_BYTE = 8
 """No codec packs records more densely, since each has its own number. zstd fits 1.3 of the smallest into a byte."""
 
@@ -59,11 +59,11 @@ pack_header = _HEADER.pack
 pack_place = Struct(">qii").pack_into
 """`pack_place(batch, 0, base_offset, batch_length, leader_epoch)` puts a whole, writable batch into its place; none
 of them is under the checksum."""
-_new_tuple = tuple.__new__  # three times as fast as BatchHeader._make, which counts again what the Struct has counted
+_new_tuple = tuple.__new__  # three times as fast as BatchHeader._make, which rechecks the number of fields
 
 
 class TransactionsNotSupported(KafkaError):
-    """A transactional batch: Kafka answers this to a producer without the right to its transactional id."""
+    """A transactional batch. Kafka returns this code to a producer that may not use its transactional id."""
 
     code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 
@@ -96,14 +96,14 @@ class BatchHeader(NamedTuple):
 
     @property
     def last_sequence(self) -> int:
-        """After 2^31 - 1 comes 0; -1 for a batch without sequence numbers."""
+        """The last sequence number, or -1 without any. It wraps to 0 after 2^31 - 1."""
         if self.base_sequence < 0:
             return -1
         return (self.base_sequence + self.last_offset_delta) & MAX_SEQUENCE
 
     @property
     def codec(self) -> int:
-        """0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd; 5 to 7 mean nothing."""
+        """0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd; 5 to 7 are undefined."""
         return self.attributes & CODEC_MASK
 
     @property

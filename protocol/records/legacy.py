@@ -31,7 +31,7 @@ _MAGIC = Struct(">b")
 
 
 class NotOneBatch(InvalidRecord):
-    """The data of a partition isn't exactly one batch of magic 2: nothing of a log was looked at."""
+    """The data of a partition isn't exactly one batch of magic 2. The log wasn't touched."""
 
 
 def entry_magics(buffer: memoryview) -> Iterator[tuple[int, int]]:

@@ -4,7 +4,7 @@ Objects take many times the bytes of their records, and a batch of 3 KB may unpa
 all that a broker does with its clients' records is done here. It is bounded by what a batch unpacks to, by its records
 and by its headers (`MAX_UNPACKED_BYTES`, `MAX_RECORDS`, `MAX_HEADERS`), whatever its header claims.
 
-What records say about offsets and time is relative to the batch's header, so they can go from one batch to another.
+Offsets and timestamps in records are relative to the batch's header, so records can be moved between batches.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG
 from walrusmq.protocol.records.varints import read_varint, varint, wrapped
 
 MAX_HEADERS = 1_000_000
-"""Headers that all records of a batch may have together."""
+"""The limit on the total number of headers in a batch."""
 STEPS_BEFORE_PAUSE = 256
 """Records or headers between two calls of `pause`: well below a millisecond."""
 
@@ -38,7 +38,7 @@ RecordParts = tuple[int, int, int, int, int, int, int, int]
 A key or value that is null has -1 bytes.
 """
 Pause = Callable[[], object]
-"""Called now and then, so that a long walk on a thread lets others run. What it raises ends the walk."""
+"""Called periodically, so that a long walk on a thread lets others run. An exception from it ends the walk."""
 
 
 class WronglyNumbered(InvalidRecord):

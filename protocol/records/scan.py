@@ -67,7 +67,7 @@ def scan_headers(read: Read, position: int, end: int) -> Iterator[tuple[int, Bat
 
 
 def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, BatchHeader]]:
-    """Batches whose checksum over the content holds, for a log whose end may be torn; reads all of it, once."""
+    """Scan batches and verify their checksums, for a log whose end may be torn. Reads the whole log once."""
     window = _Window(read, end, VERIFIED_SCAN_BLOCK_BYTES)
     while position < end:
         header = _header_at(window, position, end)

@@ -1,1 +1,1 @@
-"""The files of one segment: its log, its indexes, its producers. Knows no partition."""
+"""The files of one segment: its log, its indexes, its producers. It knows nothing about partitions."""

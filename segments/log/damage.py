@@ -28,7 +28,7 @@ _EPOCH_AT = 12
 
 
 class Stretch(NamedTuple):
-    """The bytes of a log from one position to another."""
+    """A byte range in a log."""
 
     start: int
     end: int
@@ -115,7 +115,7 @@ def next_whole_batch(read: Read, position: int, end: int, next_offset: int, plac
 def _candidates(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Places from `position` on at which a batch may begin: they are found by epoch and magic."""
+    """Possible batch starts from `position` on, found by their epoch and magic."""
     pattern = _EPOCH_AND_MAGIC.pack(place.leader_epoch, CURRENT_MAGIC)
     while end - position >= HEADER_BYTES:
         block = read(min(COPY_BYTES, end - position), position)

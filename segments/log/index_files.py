@@ -1,8 +1,8 @@
 """The `.index` and `.times` files of one segment: its sparse indexes on disk, in checksummed blocks.
 
-A block holds the entries of a stretch of log, as two columns, and the position up to which the file covers the log with
-it. Blocks cover only synced log, and are never synced themselves. The checksum detects a torn or wrong block, and the
-rest is then rebuilt from the log.
+A block holds the entries for a range of the log, in two columns, and the position where that range ends. Blocks cover
+only synced data, and are never synced themselves. The checksum detects a torn or invalid block, and the rest is then
+rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -99,10 +99,10 @@ class IndexFiles:
         self._index_bytes = self._times_bytes = 0
         self._index_entries = self._times_entries = 0
         self.covered = 0
-        """The position up to which the files cover the log, once what was taken is written."""
+        """The position up to which the files cover the log, including pending writes."""
 
     def load(self, first_offset: int, end_position: int) -> tuple[SegmentIndexes, int]:
-        """The indexes as far as the files are good, and the position up to which they cover the log.
+        """The valid part of the indexes, and the position up to which they cover the log.
 
         The rest of each file is overwritten by the next `write`. Raises OSError.
         """

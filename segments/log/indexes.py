@@ -1,8 +1,8 @@
-"""The two sparse indexes of a segment: by offset and by time. One rule fills them, live and at a rebuild alike.
+"""The two sparse indexes of a segment: by offset and by time. Appends and rebuilds fill them the same way.
 
 The offset index has a batch for each 4 KiB of log. Its entries are batch boundaries, so they serve both ends of a read:
 the place to start walking from, and the place to stop. The time index has an entry beside each: (T, o) says that no
-batch before offset o has a timestamp above T. Timestamps may stand still or go back, running maxima don't.
+batch before offset o has a timestamp above T. Timestamps may decrease, but their running maximum never does.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class SegmentIndexes:
 
     @property
     def size_bytes(self) -> int:
-        """Memory of the entries."""
+        """The memory used by the entries."""
         return self.offsets.size_bytes + self.times.size_bytes
 
     def note(self, offset: int, position: int, max_timestamp: int) -> None:
@@ -63,14 +63,14 @@ class OffsetIndex:
         self.relative_offsets = array("I")
         self.positions = array("Q")
         self.next_position = INDEX_INTERVAL_BYTES
-        """A batch that begins here or later is due an entry."""
+        """A batch that begins here or later needs an entry."""
 
     def __len__(self) -> int:
         return len(self.positions)
 
     @property
     def size_bytes(self) -> int:
-        """Memory of the entries."""
+        """The memory used by the entries."""
         return len(self.positions) * (self.positions.itemsize + self.relative_offsets.itemsize)
 
     def add(self, offset: int, position: int) -> None:
@@ -119,7 +119,7 @@ class TimeIndex:
 
     @property
     def size_bytes(self) -> int:
-        """Memory of the entries."""
+        """The memory used by the entries."""
         return len(self.timestamps) * (self.timestamps.itemsize + self.relative_offsets.itemsize)
 
     def add(self, max_timestamp: int, offset: int) -> None:
@@ -128,7 +128,7 @@ class TimeIndex:
         self.relative_offsets.append(offset - self.first_offset)
 
     def start_for(self, timestamp: int) -> int:
-        """An offset that begins a batch; no record before it is as late as `timestamp`."""
+        """A batch's first offset, such that all earlier records are older than `timestamp`."""
         at = bisect_left(self.timestamps, timestamp) - 1
         return self.first_offset + (self.relative_offsets[at] if at >= 0 else 0)
 

@@ -67,7 +67,7 @@ class Inspection:
         self._indexed = dict(zip(offsets.positions, offsets.relative_offsets, strict=True))
         self._times = dict(zip(times.relative_offsets, times.timestamps, strict=True))
         self._base: int | None = None
-        """What the offsets in the indexes are relative to. Only the metadata has it, but any entry gives it away."""
+        """The base offset of the indexes. Only the metadata stores it, but it can be derived from any entry."""
 
     def scan(self) -> Iterator[Batch | Damage]:
         """Go through the log, and compare the indexes with it."""

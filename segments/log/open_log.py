@@ -19,7 +19,7 @@ from walrusmq.segments.log.producers import Snapshot, encode_snapshot
 
 
 class OpenLog:
-    """Batches back to back. The file is made by the first write; its ends only grow, until a sync fails."""
+    """A file of consecutive batches. The first write creates it, and it only grows unless a sync fails."""
 
     __slots__ = (
         "_files",
@@ -74,7 +74,7 @@ class OpenLog:
         self.has_leftover = False
         """Whether a failed write may have left bytes past the end."""
         self.is_rewound = False
-        """Whether a sync has failed, and the log ends where the last one before it succeeded."""
+        """Whether a sync has failed, and the log was rewound to the last successful one."""
         self.slow_write: Callable[[OpenFile, memoryview, int], int | None] | None = None
         """Set by `SlowWrites` while it appends a batch, and called in place of `pwrite`. It notes where the batch goes
         and returns None, or says how many bytes of it a thread has written."""

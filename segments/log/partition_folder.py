@@ -100,7 +100,7 @@ class PartitionFolder:
         return found
 
     def segment_ids(self) -> set[int]:
-        """The segments of which there is any file. Raises OSError."""
+        """The segments that have any file. Raises OSError."""
         return {parsed[0] for name in self._files.listdir(self.path) if (parsed := _parse_file_name(name)) is not None}
 
     def rename_log(self, segment_id: int, generation: int, wanted: int) -> None:
@@ -159,7 +159,7 @@ class PartitionFolder:
                 self.remove_file(segment_id, suffix)
 
     def remove_empty(self, segment_ids: Iterable[int]) -> None:
-        """Remove the files of those of these segments whose first log has no records here. Raises OSError."""
+        """Remove the files of each listed segment whose first log is empty here. Raises OSError."""
         self.remove_segments((each, 0) for each in segment_ids if not self._files.size_of(self.file(each, LOG)))
 
     def remove_log(self, segment_id: int, generation: int) -> None:

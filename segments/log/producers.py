@@ -1,7 +1,8 @@
 """A partition's idempotent producer state (KIP-98). It detects duplicate batches and gaps.
 
-A plain core: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, as observed on the wire: a repeat
-of one of the last five batches is recognised by its first and last sequence number; one that is older looks like a gap.
+It has no I/O: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, as observed on the wire: a
+repeat of one of the last five batches is recognised by its first and last sequence number; one that is older looks like
+a gap.
 
 Kafka remembers any number of producers until they expire. Here the number is limited. Eviction starts with the address
 that has the most producers, and with its connection that has the most. So one client can't evict the others.
@@ -73,7 +74,7 @@ class _Refusal(NamedTuple):
 
 
 def sender_id(host: str, port: int) -> int:
-    """Names a client's connection, as an int64 that isn't negative: the upper half is its address."""
+    """A non-negative int64 that identifies a client's connection. The upper half identifies its address."""
     return crc32c(host.encode()) >> 1 << _ADDRESS_SHIFT | port
 
 
@@ -105,7 +106,7 @@ class ProducerSnapshot(NamedTuple):
 
 
 Snapshot = list[ProducerSnapshot]
-"""Can be encoded on another thread."""
+"""A copy of the state that can be encoded on another thread."""
 
 
 class ProducerTotals:
@@ -115,7 +116,7 @@ class ProducerTotals:
 
     def __init__(self) -> None:
         self.partitions = 0
-        """Those with any producer."""
+        """The number of partitions that have producers."""
         self.producers = 0
 
     def change(self, before: int, after: int) -> None:
@@ -188,8 +189,9 @@ class Producers:
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
         """Record a temporary refusal. Until the batch is resent, its producer's later batches get the same error.
 
-        They would get OUT_OF_ORDER_SEQUENCE_NUMBER otherwise, on which librdkafka begins a new epoch and sends records
-        again that other partitions have stored. Those of an unknown producer, who may begin anywhere, would be stored.
+        They would get OUT_OF_ORDER_SEQUENCE_NUMBER otherwise, on which librdkafka begins a new epoch and resends
+        records that other partitions have stored. An unknown producer may start at any sequence number, so its later
+        batches would be stored.
         """
         refusal = self._refusals.get(producer_id)
         if refusal is not None and refusal.epoch == epoch and now_ms < refusal.until_ms:
@@ -322,7 +324,7 @@ class Producers:
 
 
 def is_behind(sequence: int, other: int) -> bool:
-    """Whether a sequence number comes after another one; after the largest comes 0."""
+    """Whether a sequence number comes after another one, allowing for wraparound."""
     return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2
 
 

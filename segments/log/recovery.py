@@ -30,12 +30,12 @@ logger = logging.getLogger("walrusmq.segments")
 
 @dataclass(slots=True)
 class Recovery:
-    """What a start found in a partition's open segment, and did about it."""
+    """What recovery found in a partition's open segment, and what it repaired."""
 
     was_clean: bool
     """Whether the last stop left the segment's exact end."""
     needs_rollover: bool = False
-    """Whether entries that were acknowledged may be missing: consumers must be able to tell, by a new epoch."""
+    """Whether acknowledged entries may be missing. A new epoch must then signal that to consumers."""
     scanned_bytes: int = 0
     cut_bytes: int = 0
     cut_reason: str = ""

@@ -46,7 +46,7 @@ class _Rebuilt(NamedTuple):
 
 
 class SealedLog:
-    """Called on the event loop's thread, except for `_rebuild`. A suspect one may be damaged whatever its size."""
+    """Called on the event loop's thread, except for `_rebuild`. A suspect log is verified even if its size is right."""
 
     __slots__ = (
         "_background",
@@ -113,7 +113,7 @@ class SealedLog:
         self._cache.put(self, log.indexes)
 
     def close(self) -> None:
-        """Nobody reads the segment any more."""
+        """Release the segment, which is no longer read."""
         self.file.close()
         self._cache.remove(self)
 

@@ -61,7 +61,7 @@ def test_several_clusters_require_the_bootstrap_option() -> None:
         first, second = noted(address_of(one), "c"), noted(address_of(two), "d")
         with first, second, pytest.raises(Failed) as told:
             find()
-    assert "2 clusters run on this machine: choose one with --bootstrap " in str(told.value)
+    assert "2 clusters are running on this machine: choose one with --bootstrap " in str(told.value)
 
 
 def test_the_note_of_a_killed_broker_is_ignored_and_removed(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def test_a_plain_with_on_an_async_client_points_to_the_blocking_one(name: str) -
 @pytest.mark.parametrize("name", ["Admin", "Consumer", "Producer"])
 @pytest.mark.parametrize("wrong", [{"bootstrap.servers": "localhost"}, None])
 def test_the_first_argument_must_be_an_address(name: str, wrong: object) -> None:
-    with pytest.raises(TypeError, match="the first argument is an address"):
+    with pytest.raises(TypeError, match="the first argument must be an address"):
         getattr(blocking, name)(wrong)
 
 

@@ -67,7 +67,7 @@ async def test_each_mistake_has_its_own_error(secured: SimpleNamespace) -> None:
     for address, how, reason, advice in [
         (secured.clear, {}, "login", "pass sasl_plain_username"),
         (secured.clear, {**ADA, "sasl_mechanism": "SCRAM-SHA-256"}, "login", "set sasl_mechanism to PLAIN"),
-        (secured.open, ADA, "login", "takes no login"),
+        (secured.open, ADA, "login", "doesn't accept logins"),
         (secured.tls, ADA, "tls", "ssl_context="),
         (secured.tls, {"ssl_context": ssl.create_default_context()}, "tls", "load its CA"),
         (secured.open, {"ssl_context": secured.trust}, "tls", "leave ssl_context out"),
@@ -84,7 +84,7 @@ async def test_faststream_logs_in(secured: SimpleNamespace, topic: str) -> None:
 
 
 async def test_a_broker_without_logins_or_tls_says_so(bootstrap: str) -> None:
-    with pytest.raises(ConnectError, match="takes no login"):
+    with pytest.raises(ConnectError, match="doesn't accept logins"):
         await Admin(bootstrap, **ADA).start()
     with pytest.raises(ConnectError, match="leave ssl_context out"):
         await Admin(bootstrap, ssl_context=ssl.create_default_context()).start()

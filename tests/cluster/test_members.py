@@ -159,7 +159,7 @@ def test_a_node_that_cannot_join_logs_why(tmp_path: Path) -> None:
         taken = BrokerProcess(tmp_path / "taken", {"join": nodes.nodes[1].internal, "node.id": 1})
         taken.launch()
         assert taken.wait_ended() == 1
-        assert "node id 1 is another node's: choose another" in taken.log_text()
+        assert "node id 1 belongs to another node: choose another" in taken.log_text()
         assert "Traceback" not in taken.log_text()
         founder = BrokerProcess(tmp_path / "founder")
         founder.start()

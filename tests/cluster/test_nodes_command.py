@@ -177,7 +177,7 @@ def test_a_dead_node_cannot_be_removed_while_it_holds_the_only_copy_of_a_partiti
         eventually(lambda: is_dead(nodes, 3, 1))
         refused = remove(nodes, 3, 2)
         assert refused.returncode == 1
-        assert "node 3 holds the only copy of 1 partition(s): orders-" in refused.stderr
+        assert "node 3 holds the only copy of 1 partition: orders-" in refused.stderr
         assert "start the node, so that it can hand them over" in refused.stderr
         admin = nodes.admin(2)
         admin.delete_topics(["orders"], operation_timeout=15)["orders"].result(30)

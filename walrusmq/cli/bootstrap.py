@@ -24,7 +24,7 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
-    if ctx.resilient_parsing:  # a shell completes the command
+    if ctx.resilient_parsing:  # during shell completion
         return text or ""
     from walrusmq.client.cluster import parse_addresses
 

@@ -142,7 +142,7 @@ def show_result(as_json: bool, result: object, text: str) -> None:
 
 
 def confirm(question: str) -> None:
-    """Raise Abort unless a person agrees."""
+    """Raise Abort unless the user confirms."""
     if not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
     click.confirm(question, abort=True, err=True)

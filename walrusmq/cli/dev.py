@@ -97,7 +97,7 @@ class DevNode:
         raise NodeEnded(f"node {self.node_id} isn't ready after {START_PATIENCE_S:.0f} s: see {self.log}")
 
     def end(self) -> str | None:
-        """Why the process has ended. None if it runs."""
+        """Why the process exited, or None if it is still running."""
         status = None if self._process is None else self._process.poll()
         if status is None:
             return None
@@ -114,7 +114,7 @@ class DevNode:
         return self._process is not None and self._process.returncode == REMOVED
 
     def ask_to_stop(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM."""
         if self._process is not None:
             self._process.terminate()
 

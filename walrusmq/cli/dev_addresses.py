@@ -14,7 +14,7 @@ from walrusmq.cli.ready_file import NODE_FACTS
 ADDRESSES_NAME = "addresses.json"
 FIRST_PORT = 9092
 STEP = 100
-"""From one node's port to that of the next."""
+"""The distance between the ports of consecutive nodes."""
 MAX_PORT = 65_535
 LOOPBACK = "127.0.0.1"
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 ENOUGH_FILES = 4096
 """Each connection and each segment takes one or more."""
 LEAST_FREE = 0.05
-"""As a fraction of the disk."""
+"""The minimum free space, as a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With more, timestamps and retention differ visibly from node to node."""
 GIB = 1 << 30

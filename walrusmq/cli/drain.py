@@ -39,7 +39,7 @@ OFFSETS_TIMEOUT_S = 120
 POLL_S = 0.1
 
 Partition = tuple[str, int]
-"""Its topic and its number."""
+"""A topic and a partition number."""
 
 
 async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, as_json: bool) -> None:

@@ -49,12 +49,12 @@ def find() -> str:
         clusters.setdefault(note["cluster_id"], []).append(note["listen"])
     if len(clusters) > 1:
         choices = " or ".join(addresses[0] for addresses in clusters.values())
-        raise Failed(f"{len(clusters)} clusters run on this machine: choose one with --bootstrap {choices}")
+        raise Failed(f"{len(clusters)} clusters are running on this machine: choose one with --bootstrap {choices}")
     return ",".join(next(iter(clusters.values()), [USUAL]))
 
 
 def _running() -> Iterator[dict[str, str]]:
-    """The notes of brokers that run. Removes those of brokers that were killed."""
+    """The address files of running brokers. Removes those of brokers that were killed."""
     for file in sorted(_folder().glob("*.json")) if _is_ours(_folder()) else ():
         with contextlib.suppress(FileNotFoundError):  # its broker has just stopped
             note = json.loads(file.read_text())

@@ -25,7 +25,7 @@ class KeyValueFormatter(logging.Formatter):
         return " ".join(f"{name}={_quoted(str(value))}" for name, value in self.fields(record).items())
 
     def fields(self, record: logging.LogRecord) -> dict[str, object]:
-        """What a line says, in its order."""
+        """The fields of a line, in order."""
         moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         pairs: dict[str, object] = {
             "time": f"{moment}.{int(record.msecs):03}Z",

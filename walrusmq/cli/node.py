@@ -51,7 +51,7 @@ def node() -> None:
 async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
     """Change a setting of all nodes while they run.
 
-    The change outlasts restarts.
+    The change survives restarts.
     """
     from walrusmq.cli.drain import change_settings
     from walrusmq.client.admin import Admin

@@ -30,7 +30,7 @@ class JsonFile:
     """A file that exists while something is ready. Readers never see a partial file."""
 
     def __init__(self, path: str) -> None:
-        #: Absolute.
+        #: An absolute path.
         self.path = Path(os.path.abspath(path))
         self._content = ""
 

@@ -11,7 +11,7 @@ from walrusmq.broker.cluster.lost_majority import UNUSABLE, Loss, StoppedMember
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.cli import FAILED
-from walrusmq.cli.commands import Failed, show_result
+from walrusmq.cli.commands import Failed, count, show_result
 
 MAX_TOPICS_SHOWN = 10
 
@@ -76,18 +76,18 @@ def _warnings(member: StoppedMember, loss: Loss) -> str:
     if loss.kept:
         lines.append(f"- The other remaining nodes ({_listed(loss.kept)}) rejoin by themselves. Don't recover them.")
     if loss.stranded:
-        topics = [f"{name} ({count})" for name, count in sorted(loss.stranded.items())]
+        topics = [f"{name} ({partitions})" for name, partitions in sorted(loss.stranded.items())]
         total = loss.stranded.total()
         more = f" and {len(topics) - MAX_TOPICS_SHOWN} more topics" if len(topics) > MAX_TOPICS_SHOWN else ""
         lines += [
-            f"- {total} partition(s) lose records that only the lost nodes had. Consumers skip the gap:",
+            f"- {count(total, 'partition')} will lose records that only the lost nodes had. Consumers skip the gap:",
             f"  {', '.join(topics[:MAX_TOPICS_SHOWN])}{more}.",
         ]
     return "\n".join([*lines, ""])
 
 
 def _agrees(question: str) -> bool:
-    """Ask a person for confirmation."""
+    """Ask the user for confirmation."""
     try:
         return input(question).strip().lower() in ("y", "yes")
     except EOFError:

@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 
 VERSION = 0
 TIMEOUT_MS = 20_000
-"""Less than a command waits for an answer."""
+"""Shorter than the command's own request timeout."""
 PARTITIONS_AT_ONCE = 100
 
 
 @command("rollover")
 @click.argument("topic")
-@click.option("--partition", type=int, metavar="N", help="This partition alone.")
+@click.option("--partition", type=int, metavar="N", help="Only this partition.")
 @click.option("--to", type=int, metavar="ID", help="The node that should lead the next segments.")
 @json_option
 @bootstrap_option

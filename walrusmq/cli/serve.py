@@ -37,7 +37,7 @@ EXAMPLES = """
 
 logger = logging.getLogger("walrusmq.serve")
 
-#: From the signal to the end of the process. The node takes less, unless its disk holds up a thread or the event loop.
+#: The time limit from signal to exit. The node needs less, unless its disk blocks a thread or the event loop.
 MAX_STOP_S = 3.0
 #: The allocator is tuned shortly after the start, because importing ctypes would slow the start down.
 ALLOCATOR_DELAY_S = 0.2

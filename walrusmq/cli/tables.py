@@ -20,7 +20,7 @@ def show_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
 
 
 def _draw(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    from rich.console import Console  # late: it takes as long to import as everything else that a command needs
+    from rich.console import Console  # imported lazily: it doubles a command's import time
     from rich.table import Table
     from rich.text import Text
 

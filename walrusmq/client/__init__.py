@@ -37,7 +37,7 @@ MODULES = {
     "TopicPartition": "metadata",
     "Unreadable": "errors",
 }
-"""Where each public thing is. A module is imported when something of it is first used."""
+"""The module of each public name. It is imported on first use."""
 
 __all__ = [
     "Admin",

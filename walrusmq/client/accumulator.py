@@ -1,7 +1,7 @@
-"""What a producer has accepted and not yet delivered: records in batches, batches in queues. No I/O and no clock.
+"""A producer's undelivered records: records in batches, batches in queues. No I/O and no clock.
 
-Each partition has one batch on its way at a time. So its records stay in order whatever has to be sent again, and
-batches grow by themselves while the broker is busy.
+Each partition has one batch in flight at a time. This keeps its records in order across retries, and lets batches grow
+while the broker is busy.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from walrusmq.client.encoding import NO_HEADERS
 from walrusmq.client.partitioner import partition_for
 
 MAX_SEQUENCE = 2**31 - 1
-"""After this number comes 0."""
+"""Sequence numbers wrap to 0 after this."""
 MAX_FAILURES = 1000
 """Failed batches that are remembered until the next flush."""
 
 Fields = tuple[int, bytes | None, bytes | None, bytes]
-"""Of one record: timestamp in ms, key, value, packed headers."""
+"""One record's timestamp in ms, key, value and packed headers."""
 
 
 class TopicQueue:
-    """The queues of a topic's partitions; until their number is known, the records that wait for it."""
+    """The queues of a topic's partitions. Records wait here until the partition count is known."""
 
     __slots__ = ("name", "partitions", "sticky", "unplaced", "waiting")
 
@@ -32,13 +32,13 @@ class TopicQueue:
         self.name = name
         self.partitions: list[PartitionQueue] = []
         self.sticky: Batch | None = None
-        """Where records without a key go, until it is on its way (KIP-480)."""
+        """The batch that takes keyless records until it is sent (KIP-480)."""
         self.waiting: Batch | None = None
-        """What the deliveries of unplaced records belong to."""
+        """A placeholder batch for the deliveries of unplaced records."""
         self.unplaced: list[tuple[Delivery, Fields, int | None, int]] = []
 
     def another_queue(self) -> PartitionQueue:
-        """Choose by chance, rather a queue with nothing to do."""
+        """Choose a queue at random, preferring an idle one."""
         if len(self.partitions) == 1:
             return self.partitions[0]
         choices = random.sample(self.partitions, 2)
@@ -46,7 +46,7 @@ class TopicQueue:
 
 
 class Run:
-    """Values without key and headers that follow the last record of a batch, within the same millisecond.
+    """Values with no key or headers that follow the last record of a batch, within the same millisecond.
 
     The producer appends to it directly. The accumulator does the bookkeeping for all of them when the run ends.
     """
@@ -74,7 +74,10 @@ class Run:
 
 
 class Accumulator:
-    """All records that a producer holds. ``wake`` is called for each new batch, with whether a full one waits."""
+    """All records that a producer holds.
+
+    ``wake`` is called for each new batch, and told whether a full one is waiting.
+    """
 
     def __init__(
         self, batch_bytes: int, timeout_s: float, now: Callable[[], float], wake: Callable[[bool], None]
@@ -83,7 +86,7 @@ class Accumulator:
         """Counts down with each record. While it is positive, the producer needn't check anything else."""
         self.run: Run | None = None
         self._reserved_bytes = 0
-        """What is held, plus the allowance."""
+        """The buffered bytes plus the allowance."""
         self._failed: deque[Batch] = deque()
         self._unfinished: set[Batch] = set()
         self.ready: OrderedDict[PartitionQueue, None] = OrderedDict()
@@ -99,12 +102,12 @@ class Accumulator:
 
     @property
     def size_bytes(self) -> int:
-        """Roughly what the records take that are neither delivered nor failed."""
+        """The approximate size of the pending records."""
         in_run_bytes = 0 if self.run is None else self.run.granted_bytes - self.run.room_bytes
         return self._reserved_bytes - self.allowance_bytes + in_run_bytes
 
     def holds_records_from(self, time: float) -> bool:
-        """Whether a record that was taken by then may still be on its way."""
+        """Whether a record accepted by this time may still be pending."""
         deadline = time + self.timeout_s
         return any(batch.deadline <= deadline for batch in self._unfinished) or any(
             since <= time for since in self.unplaced.values()
@@ -117,14 +120,14 @@ class Accumulator:
         self.allowance_bytes = size_bytes
 
     def add(self, topic: str, partition: int | None, record: Fields, size_bytes: int) -> Delivery:
-        """Take a record. This is the hot path of a producer."""
+        """Accept a record. This is the hot path of a producer."""
         if self.run is not None:
             self._end_run()
         try:
             queues = self._topics[topic]
         except KeyError:
             if not isinstance(topic, str):
-                raise TypeError(f"the name of a topic is text, not {type(topic).__name__}") from None
+                raise TypeError(f"a topic name must be a string, not {type(topic).__name__}") from None
             queues = self._topics[topic] = TopicQueue(topic)
         self.allowance_bytes -= size_bytes
         batch = queues.sticky if partition is None and record[1] is None else None
@@ -190,7 +193,7 @@ class Accumulator:
         return delivery
 
     def place(self, topic: str, partitions: int) -> None:
-        """Take the number of a topic's partitions, and place what has waited for it."""
+        """Set a topic's partition count, and place the records that were waiting for it."""
         self.grow(topic, partitions)
         queues = self._topics[topic]
         unplaced, waiting = self._take_unplaced(queues)
@@ -207,7 +210,7 @@ class Accumulator:
         waiting.finish()
 
     def grow(self, topic: str, partitions: int) -> None:
-        """Use new partitions of a topic, too."""
+        """Start using a topic's new partitions."""
         known = self._topics[topic].partitions
         known += [PartitionQueue(topic, number) for number in range(len(known), partitions)]
 
@@ -232,7 +235,7 @@ class Accumulator:
         return batch
 
     def put_back(self, batch: Batch) -> None:
-        """Send a batch again, before all later ones."""
+        """Requeue a batch ahead of all later ones."""
         queue = batch.queue
         queue.in_flight = None
         batch.attempts += 1
@@ -240,7 +243,7 @@ class Accumulator:
         self.ready[queue] = None
 
     def split(self, batch: Batch) -> None:
-        """Send a batch that the broker found too large as two."""
+        """Split a batch that the broker rejected as too large."""
         rest = batch.split_off()
         self._unfinished.add(rest)
         batch.queue.batches.appendleft(rest)
@@ -259,7 +262,7 @@ class Accumulator:
         self._give_up(batch, error)
 
     def fail_unplaced(self, topic: str, error: BaseException) -> None:
-        """Fail the records of a topic whose partitions can't be found out."""
+        """Fail the records of a topic whose partitions can't be determined."""
         _, waiting = self._take_unplaced(self._topics[topic])
         self._give_up(waiting, error)
 

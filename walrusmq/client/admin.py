@@ -34,17 +34,17 @@ from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 TOPIC = 2
-"""The kind of resource in requests about configs."""
+"""The resource type in config requests."""
 SET, DELETE = 0, 1
 """Operations of IncrementalAlterConfigs."""
 SET_FOR_TOPIC = 1
 """The source of a config that was set for its topic."""
 CLUSTER_DEFAULT = -1
-"""Instead of a number of partitions or replicas."""
+"""Requests the default number of partitions or replicas."""
 
 
 class PartitionDescription(NamedTuple):
-    """A partition: who leads it (-1: nobody), and on which nodes it is stored."""
+    """A partition, its leader (-1 if it has none), and the nodes that store it."""
 
     partition: int
     leader: int
@@ -72,9 +72,9 @@ class Config(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A part of a partition's log, as WalrusMQ stores it. ``end_offset`` is None while it takes records.
+    """A part of a partition's log, as WalrusMQ stores it. ``end_offset`` is None while it is open.
 
-    ``leader`` is the node that takes or took its records, and ``nodes`` are those that store it.
+    ``leader`` is the node that leads or led it, and ``nodes`` are those that store it.
     """
 
     partition: int
@@ -87,7 +87,7 @@ class Segment(NamedTuple):
 
 
 class ClusterDescription(NamedTuple):
-    """The nodes of a cluster. Kafka names any node as the controller, and passes requests on itself."""
+    """The nodes of a cluster. Kafka names any node as the controller, and forwards requests internally."""
 
     cluster_id: str | None
     controller_id: int
@@ -115,7 +115,7 @@ class GroupDescription(NamedTuple):
 
 
 class Admin(AsyncioOnly):
-    """Looks after topics, consumer groups and nodes. What a broker refuses raises a BrokerError.
+    """Manages topics, consumer groups and nodes. Raises BrokerError if a broker refuses a request.
 
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("orders", partitions=3, configs={"retention.ms": "3600000"})
@@ -175,7 +175,7 @@ class Admin(AsyncioOnly):
         coordinator: str | None = None,
         version: int | None = None,
     ) -> Any:
-        """Send any request of `walrusmq.protocol.messages`, and return the response without looking for errors in it.
+        """Send any request from `walrusmq.protocol.messages`, and return the response without checking it for errors.
 
         It goes to a node by its id, to the leader of a topic's partition, to the coordinator of a group, or else to any
         node. The version is the latest that the client and the broker have in common, unless you choose it.
@@ -196,13 +196,13 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def list_topics(self) -> list[str]:
-        """The names of all topics but internal ones, in order."""
+        """The sorted names of all topics, except internal ones."""
         response = await self._cluster.ask(MetadataRequest(topics=None))
         return sorted(each.name for each in response.topics if not each.is_internal)
 
     @bounded
     async def describe_topics(self, *names: str) -> list[TopicDescription]:
-        """Topics with their partitions and leaders: those with these names, in this order, or all but internal ones."""
+        """Describe the named topics in the order given, or all topics except internal ones."""
         wanted = [MetadataRequestTopic(name=name) for name in names] or None
         response = await self._cluster.ask(MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
         for each in response.topics:
@@ -239,7 +239,7 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def add_partitions(self, name: str, total: int) -> None:
-        """Raise the number of a topic's partitions to ``total``. Keys may go to other partitions from then on."""
+        """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on."""
         topic = CreatePartitionsTopic(name=name, count=total, assignments=None)
         response = await self._cluster.ask(CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms))
         check(response.results[0].error_code, f"adding partitions to {name}", response.results[0].error_message)
@@ -258,7 +258,7 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def describe_configs(self, topic: str) -> dict[str, Config]:
-        """The settings of a topic, by their names."""
+        """A topic's settings, by name."""
         resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=None)
         response = await self._cluster.ask(DescribeConfigsRequest(resources=[resource], include_documentation=True))
         (result,) = response.results
@@ -285,7 +285,7 @@ class Admin(AsyncioOnly):
     ) -> dict[TopicPartition, int]:
         """Where a topic's partitions begin (``"earliest"``), end (``"latest"``), or were at a time.
 
-        Ask for some ``partitions`` where the leaders of others are down.
+        Pass ``partitions`` to query only some of them, such as when the leaders of the others are down.
         """
         if partitions is None:
             partitions = range(len((await self.describe_topics(topic))[0].partitions))
@@ -294,7 +294,7 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def describe_segments(self, topic: str) -> list[Segment]:
-        """Where the records of a topic are stored. Empty with Apache Kafka, which has nothing like it.
+        """Where the records of a topic are stored. Empty with Apache Kafka, which has no equivalent.
 
         >>> async with Admin("localhost:9092") as admin:
         ...     await admin.create_topic("archive", partitions=1)
@@ -336,7 +336,7 @@ class Admin(AsyncioOnly):
         )
         (found,) = response.groups
         check(found.error_code, f"group {group}", found.error_message)
-        if found.group_state == "Dead":  # how older brokers say that there is none
+        if found.group_state == "Dead":  # how older brokers report a missing group
             raise BrokerError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group}")
         coordinator = await self._cluster.coordinator(group)
         members = tuple(_member(each) for each in found.members)
@@ -344,12 +344,12 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def group_offsets(self, group: str) -> dict[TopicPartition, int]:
-        """The committed offsets of a group: the next record that it will read of each partition."""
+        """A group's committed offsets: the next record that it will read from each partition."""
         return await fetch_committed(self._cluster, group, None)
 
     @bounded
     async def reset_group(self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str) -> None:
-        """Let a group without members go on at these offsets, or at a time in these topics.
+        """Reset an empty group to these offsets, or to a point in time in these topics.
 
         >>> async with Admin("localhost:9092") as admin:
         ...     await admin.create_topic("payments", partitions=1)
@@ -366,7 +366,7 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def delete_group(self, group: str) -> None:
-        """Delete a group without members, with its committed offsets."""
+        """Delete an empty group and its committed offsets."""
         response = await self._cluster.ask_coordinator(
             group,
             DeleteGroupsRequest(groups_names=[group]),

@@ -1,4 +1,4 @@
-"""Who reads which partition: the ways in which the leader of a consumer group can divide them. No I/O."""
+"""The strategies that a group's leader uses to assign partitions to members. No I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from walrusmq.client.metadata import TopicPartition
 
 
 class Subscription(NamedTuple):
-    """What a member wants to read, and what it has had since which generation."""
+    """A member's topics, the partitions that it owns, and the generation in which it got them."""
 
     topics: frozenset[str]
     owned: frozenset[TopicPartition] = frozenset()
@@ -19,14 +19,14 @@ class Subscription(NamedTuple):
 
 
 Members = Mapping[str, Subscription]
-"""By member ids."""
+"""Keyed by member id."""
 Counts = Mapping[str, int]
 """The number of partitions of each topic."""
 Assignment = dict[str, list[TopicPartition]]
 
 
 def by_range(members: Members, counts: Counts) -> Assignment:
-    """Each topic in contiguous parts. Partitions with the same number of several topics go to the same member.
+    """Split each topic into contiguous ranges. Partitions with the same number go to the same member.
 
     >>> by_range({"a": Subscription(frozenset({"t"})), "b": Subscription(frozenset({"t"}))}, {"t": 3})["a"]
     [TopicPartition(topic='t', partition=0), TopicPartition(topic='t', partition=1)]
@@ -43,7 +43,7 @@ def by_range(members: Members, counts: Counts) -> Assignment:
 
 
 def round_robin(members: Members, counts: Counts) -> Assignment:
-    """All partitions of all topics in turn."""
+    """Assign the partitions of all topics to the members in turn."""
     assignment: Assignment = {member: [] for member in members}
     turns = cycle(_in_order(members))
     for where in _partitions(members, counts):
@@ -53,7 +53,7 @@ def round_robin(members: Members, counts: Counts) -> Assignment:
 
 
 def sticky(members: Members, counts: Counts) -> Assignment:
-    """Evenly, but each member keeps what it has as far as that is possible."""
+    """Assign partitions evenly, and let each member keep its own where possible."""
     assignment: Assignment = {member: [] for member in members}
     left = dict.fromkeys(_partitions(members, counts))
     for where, member in _owners(members).items():
@@ -68,7 +68,7 @@ def sticky(members: Members, counts: Counts) -> Assignment:
     for where in left:
         assignment[least_loaded(where.topic)].append(where)
     moved = True
-    while moved:  # each move makes the loads more even, so this ends
+    while moved:  # each move makes the loads more even, so this terminates
         moved = False
         for giver in sorted(members, key=lambda member: -len(assignment[member])):
             for topic in sorted({where.topic for where in assignment[giver]}):
@@ -82,9 +82,9 @@ def sticky(members: Members, counts: Counts) -> Assignment:
 
 
 def cooperative_sticky(members: Members, counts: Counts) -> Assignment:
-    """Like `sticky`, but a partition that changes hands is first only taken away (KIP-429).
+    """Like `sticky`, but a partition that changes hands is revoked first (KIP-429).
 
-    Its old reader finishes with it and joins again, and the new one gets it then. All others just go on.
+    Its old owner finishes with it and rejoins, and then the new owner gets it. Other partitions aren't interrupted.
     """
     owners = _owners(members)
     return {
@@ -94,7 +94,7 @@ def cooperative_sticky(members: Members, counts: Counts) -> Assignment:
 
 
 def _owners(members: Members) -> dict[TopicPartition, str]:
-    """Who has which partition. If two members claim one, the later generation is right."""
+    """The owner of each partition. If two members claim one, the later generation wins."""
     owners: dict[TopicPartition, str] = {}
     for member in sorted(members, key=lambda member: -members[member].generation):
         for where in sorted(members[member].owned):
@@ -110,7 +110,7 @@ def _in_order(members: Members) -> list[str]:
 
 
 def _partitions(members: Members, counts: Counts) -> list[TopicPartition]:
-    """All partitions that somebody wants to read."""
+    """All partitions of the subscribed topics."""
     wanted = frozenset[str]().union(*(each.topics for each in members.values()))
     return [
         TopicPartition(topic, number) for topic in sorted(wanted & counts.keys()) for number in range(counts[topic])
@@ -123,6 +123,6 @@ ASSIGNORS: dict[str, Callable[[Members, Counts], Assignment]] = {
     "range": by_range,
     "roundrobin": round_robin,
 }
-"""By the names that members of a group agree on. They are Kafka's."""
+"""The assignors, under the names that Kafka uses for them."""
 COOPERATIVE = frozenset({"cooperative-sticky"})
-"""With these, members keep what they have during a rebalance."""
+"""With these assignors, members keep their partitions during a rebalance."""

@@ -1,4 +1,4 @@
-"""Background work that is repeated until it succeeds, such as connecting to a node. Each kind runs once at a time."""
+"""Background jobs that are retried until they succeed, such as connecting to a node. Only one of each kind runs."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from collections.abc import Awaitable, Callable
 from walrusmq.client.errors import ClientError
 
 PAUSE_S = 0.1
-"""After a failure."""
+"""The delay after a failure."""
 
 log = logging.getLogger("walrusmq.client")
 
 
 class BackgroundJobs:
-    """Runs jobs beside each other, so that a node that is gone holds up no others.
+    """Runs jobs concurrently, so that an unreachable node doesn't block the others.
 
-    After each, ``then`` is called: it looks whether something is still lacking, and runs the job again. An error
-    that isn't a ClientError is a fault in the client, and goes to ``fail``. All others go to ``note``.
+    ``then`` is called after each job, and reruns it if necessary. A ClientError goes to ``note``. Any other error is a
+    bug in the client, and goes to ``fail``.
     """
 
     def __init__(
@@ -29,7 +29,7 @@ class BackgroundJobs:
         note: Callable[[ClientError], None] | None = None,
     ) -> None:
         self.problems: dict[int, ClientError] = {}
-        """Why an job failed, until it succeeds. The latest is the last."""
+        """Each job's last error, kept until the job succeeds. The most recent comes last."""
         self._whose = whose
         self._then = then
         self._fail = fail
@@ -37,7 +37,7 @@ class BackgroundJobs:
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
-        """Do this now, unless the same job is on its way."""
+        """Start a job, unless it is already running."""
         if job not in self._tasks:
             self._tasks[job] = asyncio.create_task(self._do(job, work))
 
@@ -45,7 +45,7 @@ class BackgroundJobs:
         try:
             await work()
             if self.problems.pop(job, None):
-                log.info("the %s can go on", self._whose)
+                log.info("the %s has recovered", self._whose)
         except ClientError as error:
             if job not in self.problems:
                 log.warning("the %s has to wait: %s", self._whose, error)
@@ -74,7 +74,7 @@ class BackgroundJobs:
 
 
 def guarded(callback: Callable[[], None], whose: str, fail: Callable[[BaseException], None]) -> Callable[[], None]:
-    """A callback for the event loop. What it raises goes to ``fail``: the loop would only log it."""
+    """Wrap an event loop callback so that its exceptions go to ``fail``. The loop would only log them."""
 
     def call() -> None:
         try:

@@ -1,4 +1,4 @@
-"""A producer's batches, and the deliveries that tell what became of their records. No I/O and no clock."""
+"""A producer's batches, and the deliveries that report the outcome of each record. No I/O and no clock."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CLOSED = -1
 class RecordMetadata(NamedTuple):
     """Where a record has been stored. ``timestamp`` is in ms since 1970.
 
-    ``offset`` is -1 if the broker didn't tell: with ``acks=0``, or if it only answered that it has the record already.
+    ``offset`` is -1 if the broker didn't report it: with ``acks=0``, or if it only said that the record is a duplicate.
     """
 
     topic: str
@@ -27,7 +27,7 @@ class RecordMetadata(NamedTuple):
 
 
 class Delivery:
-    """A record on its way. Await it to learn where it was stored, or why it wasn't.
+    """A pending record. Await it to learn where it was stored, or why it wasn't.
 
     >>> async with Producer("localhost:9092") as producer:
     ...     delivery = producer.send_nowait("parcels", b"fragile")
@@ -36,7 +36,7 @@ class Delivery:
     False
     parcels True
 
-    It has the methods of a future, but is much cheaper to make. Cancelling a wait doesn't withdraw the record.
+    It has the methods of a future, but is much cheaper to create. Cancelling a wait doesn't withdraw the record.
     """
 
     __slots__ = ("batch", "index")
@@ -57,7 +57,7 @@ class Delivery:
         return self._find_batch().is_done
 
     def result(self) -> RecordMetadata:
-        """Where the record has been stored. Raises why it wasn't, and InvalidStateError while it is on its way."""
+        """Where the record was stored. Raises its error if it failed, or InvalidStateError if it is still pending."""
         if (error := self.exception()) is not None:
             raise error.with_traceback(None)  # thousands of records may share it
         queue, offset = self.batch.queue, self.batch.base_offset
@@ -65,9 +65,9 @@ class Delivery:
         return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[self.index])
 
     def exception(self) -> BaseException | None:
-        """Why the record wasn't stored; None if it was. Raises InvalidStateError while it is on its way."""
+        """The record's error, or None if it was stored. Raises InvalidStateError if it is still pending."""
         if not self.done():
-            raise asyncio.InvalidStateError("the record is still on its way: await the delivery")
+            raise asyncio.InvalidStateError("the record is still pending: await the delivery")
         self.batch.is_reported = True
         return self.batch.error
 
@@ -91,7 +91,7 @@ class Delivery:
 
 
 class Identity(NamedTuple):
-    """What an idempotent producer is known by."""
+    """An idempotent producer's id and epoch."""
 
     producer_id: int
     epoch: int
@@ -112,7 +112,7 @@ class PartitionQueue:
         self.in_flight: Batch | None = None
         self.identity: Identity | None = None
         self.sequence = 0
-        """The number of the next record, for the broker to find gaps and duplicates."""
+        """The next record's sequence number. The broker uses it to detect gaps and duplicates."""
 
     def __repr__(self) -> str:
         return f"{self.topic}-{self.partition}"
@@ -151,7 +151,7 @@ class Batch:
         self.watchers: list[Callable[[], None]] = []
         self.deadline = deadline
         self.limit_bytes = limit_bytes
-        """No record is added that would make it larger. CLOSED: none at all."""
+        """The batch's size limit, or CLOSED if it accepts no more records."""
         self.size_bytes = 0
         self.count = 0
         self.records: Unsent = []
@@ -166,10 +166,10 @@ class Batch:
         """Whether an attempt ended without an answer, so that the broker may have the records."""
         self.base_offset = -1
         self.timestamps: list[int] = []
-        """Once it is done. The records themselves needn't be kept."""
+        """Set when the batch is done, so that its records can be dropped."""
 
     def encode(self, codec: Codec) -> bytearray:
-        """The bytes for the broker: the same each time, so that it knows them again. Raises CodecMissing."""
+        """Encode the batch, identically on each retry so that the broker detects duplicates. Raises CodecMissing."""
         if self.packed is None:
             identity = self.queue.identity or ANONYMOUS
             sequence = self.queue.sequence if identity is not ANONYMOUS else -1
@@ -183,7 +183,7 @@ class Batch:
         self.finish()
 
     def finish(self, error: BaseException | None = None) -> None:
-        """Drop the records, and tell those who wait for them."""
+        """Drop the records, and notify the waiters."""
         self.is_done, self.error = True, error
         self.records, self.packed, self.limit_bytes = [], None, CLOSED
         for watcher in self.watchers:

@@ -19,17 +19,17 @@ from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequest
 
 DEFAULT_PORT = 9092
 CONNECT_TIMEOUT_S = 4.0
-"""For one address. A broker that is gone has to show within five seconds."""
+"""The timeout per address. A missing broker must be reported within five seconds."""
 HEAD_START_S = 0.25
-"""For the first address, before the others are tried."""
+"""How long the first address is tried before the others."""
 GRACE_S = 1.0
-"""A call is cut off this long after its timeout. Until then, an error that names the cause may still come."""
+"""A call is cut off this long after its timeout. Until then, an error that names the cause may still arrive."""
 MAX_TRIED_NODES = 3
-"""At the start. If all of these are out of reach, the advertised addresses are wrong."""
+"""How many nodes are tried at startup. If none is reachable, the advertised addresses are wrong."""
 FIRST_BACKOFF_S = 0.02
 LAST_BACKOFF_S = 1.0
 CREATION_TIMEOUT_S = 5.0
-"""How long an unknown topic is asked for again: a broker may be creating it."""
+"""How long to retry an unknown topic, which a broker may be creating."""
 GROUP_COORDINATOR = 0
 """The kind of coordinator in FindCoordinator."""
 
@@ -40,13 +40,13 @@ Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
-    """Read ``"host:port,host:port"`` or a list of such addresses. A port alone is on this machine. Raises ValueError.
+    """Parse ``"host:port,host:port"`` or a list of addresses. A bare port means this machine. Raises ValueError.
 
     >>> parse_addresses("localhost,[::1]:19092,9192")
     [('localhost', 9092), ('::1', 19092), ('127.0.0.1', 9192)]
     """
     if isinstance(servers, Mapping) or not isinstance(servers, Iterable):
-        raise TypeError(f'the first argument is an address like "localhost:9092", not {type(servers).__name__}')
+        raise TypeError(f'the first argument must be an address like "localhost:9092", not {type(servers).__name__}')
     texts = [text for each in ([servers] if isinstance(servers, str) else servers) for text in each.split(",")]
     addresses = []
     for text in map(str.strip, texts):
@@ -60,12 +60,12 @@ def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
             raise ValueError(f"{text!r} isn't an address like localhost:{DEFAULT_PORT}")
         addresses.append((host, int(port)))
     if not addresses:
-        raise ValueError("no address of a broker was given")
+        raise ValueError("no broker address was given")
     return addresses
 
 
 class Backoff:
-    """Waits between attempts, each twice as long as the last, until a deadline."""
+    """Exponential backoff with a deadline."""
 
     def __init__(self, timeout_s: float) -> None:
         self._loop = asyncio.get_running_loop()
@@ -76,7 +76,7 @@ class Backoff:
 
     @property
     def left_s(self) -> float:
-        """What is left until the deadline."""
+        """The time until the deadline."""
         return self._deadline - self._loop.time()
 
     async def wait(self, what: str, problem: ClientError | None) -> None:
@@ -110,7 +110,7 @@ def bounded(method: Method) -> Method:
 
 
 class Cluster:
-    """What Producer, Consumer and Admin share. Each has one of its own."""
+    """The connection handling behind Producer, Consumer and Admin. Each has its own instance."""
 
     def __init__(
         self,
@@ -136,12 +136,12 @@ class Cluster:
         self._coordinators: dict[str, int] = {}
         self._wanted: set[str] = set()
         self._next_refresh: asyncio.Task[dict[str, int]] | None = None
-        """Has yet to take what is wanted. Later callers need another one."""
+        """The refresh that hasn't been sent yet. Once it has, later callers need a new one."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
 
     async def start(self) -> None:
-        """Connect to any of the addresses, and learn the nodes. Raises ConnectError, and is closed then."""
+        """Connect to any of the addresses, and discover the nodes. On failure, close and raise ConnectError."""
         try:
             await self._learn_nodes()
             if (UNKNOWN_NODE, "") in self._connections:
@@ -160,7 +160,7 @@ class Cluster:
             raise ConnectError(ConnectError.LOGIN, error.address, message) from None
 
     async def _reach_a_node(self) -> None:
-        """The addresses that the cluster advertises may be wrong. Find out now, and not at the first record."""
+        """Check the advertised addresses now, so that wrong ones don't fail the first record."""
         nodes = list(self.metadata.nodes)[:MAX_TRIED_NODES]
         results = await asyncio.gather(*map(self.connection, nodes), return_exceptions=True)
         problems = [each for each in results if isinstance(each, BaseException)]
@@ -196,7 +196,7 @@ class Cluster:
         return known if known is not None and known.lost is None else None
 
     async def connection(self, node_id: int, purpose: str = "") -> Connection:
-        """An open connection to a node. Requests that take long get one for their ``purpose``, to hold up no others."""
+        """An open connection to a node. Slow requests get one per ``purpose``, so that they don't block others."""
         key = node_id, purpose
         known = self._connections.get(key)
         if known is not None and known.lost is None:
@@ -258,14 +258,14 @@ class Cluster:
         return task
 
     async def _join(self, task: asyncio.Task[R]) -> R:
-        """Wait for shared work. It goes on if this caller is cancelled."""
+        """Wait for shared work. It continues if this caller is cancelled."""
         await asyncio.wait([task])
         if task.cancelled():
             raise Closed("the client is closed")
         return task.result()
 
     async def _connect_to_any(self) -> Connection:
-        """Try the first address, and soon all others too: dead addresses must not add up their timeouts."""
+        """Try the first address, then the rest in parallel, so that the timeouts of dead ones don't add up."""
         problems: list[ConnectError] = []
 
         async def attempt(host: str, port: int) -> Connection | None:
@@ -294,22 +294,22 @@ class Cluster:
         raise ConnectError(problems[0].reason, "", "no broker can be reached: " + "; ".join(map(str, problems)))
 
     def _keep(self, connection: Connection, host: str, port: int) -> Connection:
-        """Use a connection for the node that has this address, or until its node is known."""
+        """Store a connection under the node with this address, or under a placeholder until that node is known."""
         node_id = next((id for id, node in self.metadata.nodes.items() if (node.host, node.port) == (host, port)), None)
         return self._keep_as((UNKNOWN_NODE if node_id is None else node_id, ""), connection)
 
     def _keep_as(self, key: tuple[int, str], connection: Connection) -> Connection:
         other = self._connections.get(key)
-        if other is not None and other.lost is None:  # somebody else was faster, and may wait for an answer there
+        if other is not None and other.lost is None:  # another task connected first, and may be using it
             connection.close()
             return other
         self._connections[key] = connection
         return connection
 
     async def refresh(self, topics: Iterable[str]) -> dict[str, int]:
-        """Ask who leads the partitions of these topics. Returns the error codes of those without an answer.
+        """Refresh the partition leaders of these topics. Returns the error codes of the topics that failed.
 
-        Calls at the same time share a request. A topic that doesn't exist is created if the broker allows that.
+        Concurrent calls share a request. A topic that doesn't exist is created if the broker allows that.
         """
         self._wanted.update(topics)
         if self._next_refresh is None:
@@ -317,7 +317,7 @@ class Cluster:
         return await self._join(self._next_refresh)
 
     async def _ask_for_metadata(self) -> dict[str, int]:
-        await asyncio.sleep(0)  # others may want something too
+        await asyncio.sleep(0)  # let other callers add their topics
         wanted, self._wanted, self._next_refresh = self._wanted, set(), None
         request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in wanted])
         connection = await self.any_connection()
@@ -327,7 +327,7 @@ class Cluster:
         return errors
 
     def _name_first_connection(self) -> None:
-        """Now that the nodes are known, keep the first connection for the node that it leads to."""
+        """File the first connection under its node, now that the nodes are known."""
         connection = self._connections.pop((UNKNOWN_NODE, ""), None)
         if connection is None:
             return
@@ -357,7 +357,7 @@ class Cluster:
                 await backoff.wait(f"finding topic {name}", problem)
 
     async def leader(self, topic: str, partition: int, timeout_s: float | None = None) -> int:
-        """Who leads a partition. Waits until somebody does. Raises BrokerError if the topic has no such partition."""
+        """A partition's leader. Waits until there is one. Raises BrokerError if the topic has no such partition."""
         backoff = Backoff(timeout_s or self.request_timeout_s)
         while True:
             known = await self.topic(topic)
@@ -400,9 +400,9 @@ class Cluster:
         purpose: str = "",
         wait_s: float = 0,
     ) -> Any:
-        """Ask a group's coordinator, and look for another one while it says that it isn't. Raises a ClientError.
+        """Send a request to a group's coordinator, and retry if the coordinator has moved. Raises a ClientError.
 
-        ``error_codes`` finds those in a response.
+        ``error_codes`` extracts the error codes from a response.
         """
         backoff = Backoff(self.request_timeout_s)
         while True:
@@ -421,7 +421,7 @@ class Cluster:
 
 
 UNKNOWN_NODE = -1
-"""Stands for the node behind a bootstrap address until it is known."""
+"""A placeholder for the node behind a bootstrap address until it is known."""
 NOT_THE_COORDINATOR = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 )

@@ -1,4 +1,4 @@
-"""The offsets that groups have committed, and what members tell each other, as bytes."""
+"""Fetches and commits a group's offsets, and decodes its members' assignments."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LATEST_ASSIGNMENT = 3
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
-    """Partitions as requests name them.
+    """Group partitions by topic, as requests list them.
 
     >>> by_topic([TopicPartition("a", 0), TopicPartition("a", 1)])
     {'a': [0, 1]}
@@ -75,7 +75,7 @@ async def commit(
     member_id: str = "",
     instance_id: str | None = None,
 ) -> None:
-    """Commit offsets, as a member or from outside a group without members. Raises a ClientError."""
+    """Commit offsets, as a member or from outside an empty group. Raises a ClientError."""
     topics: dict[str, OffsetCommitRequestTopic] = {}
     for (name, partition), offset in offsets.items():
         each = OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset, committed_metadata="")
@@ -98,7 +98,7 @@ async def commit(
 
 
 def decode_assignment(data: bytes) -> tuple[TopicPartition, ...]:
-    """The partitions that a member got. Empty if the group has another protocol, or the member nothing yet."""
+    """A member's partitions. Empty if the group uses another protocol, or the member has no assignment yet."""
     if len(data) < _VERSION.size:
         return ()
     version = min(_VERSION.unpack_from(data)[0], LATEST_ASSIGNMENT)

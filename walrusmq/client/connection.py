@@ -24,20 +24,20 @@ from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.schema import schema_of
 
 MAX_ANSWER_BYTES = 256 << 20
-"""No broker sends a larger frame. Whatever claims one isn't a broker."""
+"""No broker sends a larger frame. A peer that announces one isn't a broker."""
 RECEIVE_BUFFER_BYTES = 64 << 10
-"""Answers up to this size share one buffer. A larger one gets its own, of exactly its size."""
+"""Responses up to this size share one buffer. A larger one gets its own, of exactly its size."""
 SILENCE_S = 3.0
-"""After this time without a byte from a broker that owes an answer, there is a warning in the log."""
+"""A warning is logged if a broker with a pending request is silent for this long."""
 WAIT_FOR_OTHERS = frozenset({11, 14})
-"""JoinGroup and SyncGroup are only answered when the other members have come."""
+"""JoinGroup and SyncGroup are only answered when the other members have joined."""
 SASL_HANDSHAKE = 17
 API_VERSIONS = 18
 FIRST_VERSION_WITH_A_NAME = 3
-"""Of ApiVersions: since Kafka 2.4 a client says who it is. Older brokers answer error 35."""
+"""The first ApiVersions version that names the client (Kafka 2.4). Older brokers return error 35."""
 VERSIONS = {0: (3, 12), 8: (2, 9), 9: (8, 9), 10: (4, 6), 20: (6, 6)}
-"""The versions that this client uses, by API, where it doesn't use all that the codecs know. Later ones of Produce,
-OffsetCommit and OffsetFetch name topics by their ids. Earlier ones of the others have another form (Kafka 3.0)."""
+"""The APIs for which this client uses fewer versions than the codecs support. Later versions of Produce, OffsetCommit
+and OffsetFetch identify topics by id. The other APIs had a different form before Kafka 3.0."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -46,7 +46,7 @@ _ERROR_CODE = struct.Struct(">h")
 
 
 class Frames:
-    """Cuts what a peer sends into frames. It says where the next bytes go, so that large frames aren't copied."""
+    """Splits incoming bytes into frames. It provides the receive buffer, so that large frames aren't copied."""
 
     def __init__(self) -> None:
         self._shared = bytearray(RECEIVE_BUFFER_BYTES)
@@ -54,11 +54,11 @@ class Frames:
         self._own: bytearray | None = None
 
     def room(self) -> memoryview:
-        """Where the next bytes go."""
+        """The buffer for the next bytes."""
         return memoryview(self._shared if self._own is None else self._own)[self._filled :]
 
     def take(self, size: int) -> list[bytes | memoryview]:
-        """The frames that are complete now that ``size`` more bytes are there. Raises MalformedMessage."""
+        """The frames that ``size`` new bytes have completed. Raises MalformedMessage."""
         self._filled += size
         if self._own is not None:
             if self._filled < len(self._own):
@@ -85,7 +85,7 @@ class Frames:
         return frames
 
     def start(self) -> bytes:
-        """The first bytes that haven't been taken, for an error that says what they look like."""
+        """The first unconsumed bytes, for error messages."""
         return bytes(self._shared[: min(self._filled, 8)])
 
     def _begin_own(self, start: int, length: int) -> None:
@@ -105,9 +105,9 @@ class Unanswered(NamedTuple):
 
 
 class Connection(asyncio.BufferedProtocol):
-    """Sends requests without waiting for earlier answers. Brokers answer in the order of the requests.
+    """A connection that pipelines requests. Brokers respond in request order.
 
-    If an answer is late, the connection is closed, and all its unanswered requests fail with a ConnectError.
+    If a response is late, the connection is closed, and all its unanswered requests fail with a ConnectError.
     """
 
     def __init__(self, address: str, client_id: str) -> None:
@@ -120,7 +120,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[Unanswered] = deque()
         self._unwritten: deque[Unanswered] = deque()
-        """Requests that get no answer. They are done when the system has taken their bytes."""
+        """Requests that get no response. They are done once the kernel has their bytes."""
         self._is_congested = False
         self._correlation_id = 0
         self._versions: dict[int, tuple[int, int]] = {API_VERSIONS: (0, FIRST_VERSION_WITH_A_NAME)}
@@ -174,7 +174,7 @@ class Connection(asyncio.BufferedProtocol):
         except ConnectError as error:
             if error.reason != ConnectError.LOST:
                 raise
-            message = "closed the connection at once: it may expect TLS (ssl_context=...), or be no Kafka broker"
+            message = "closed the connection at once: it may expect TLS (ssl_context=...), or may not be a Kafka broker"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
         self._versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
 
@@ -190,7 +190,7 @@ class Connection(asyncio.BufferedProtocol):
         if SASL_HANDSHAKE in self._versions:
             offered = (await self.send(SaslHandshakeRequest(mechanism=login.mechanism), timeout_s)).mechanisms
         if not offered:
-            raise LoginFailed("this port takes no login: check the port, or leave the sasl_ arguments out")
+            raise LoginFailed("this port doesn't accept logins: check the port, or leave the sasl_ arguments out")
         if login.mechanism not in offered:
             raise LoginFailed(
                 f"the broker doesn't offer {login.mechanism}: set sasl_mechanism to {' or '.join(offered)}"
@@ -198,7 +198,7 @@ class Connection(asyncio.BufferedProtocol):
         await login.run(exchange)
 
     def version(self, api_key: int) -> int:
-        """The latest version of an API that both sides know. Raises ConnectError if there is none."""
+        """The latest version of an API that both sides support. Raises ConnectError if there is none."""
         api = API_BY_KEY[api_key]
         needed, latest = VERSIONS.get(api_key, (api.min_version, api.max_version))
         lowest, highest = self._versions.get(api_key, (0, -1))
@@ -212,10 +212,10 @@ class Connection(asyncio.BufferedProtocol):
     def send(
         self, request: Any, timeout_s: float, *, version: int | None = None, expects_answer: bool = True
     ) -> asyncio.Future[Any]:
-        """Send a request. The future has the decoded response, or a ConnectError.
+        """Send a request. The future resolves to the decoded response, or a ConnectError.
 
         Raises ConnectError if the connection is closed, and UnencodableMessage if the broker's version is too old for
-        what the request says.
+        the request's fields.
         """
         if self.lost is not None or self._transport is None:
             raise self.lost or ConnectError(ConnectError.LOST, self.address, "not connected")
@@ -235,7 +235,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport.write(b"".join(parts))
         if expects_answer or self._is_congested:
             if not self._unanswered and not self._unwritten:
-                self._heard_at = self._loop.time()  # silence only counts while the broker owes something
+                self._heard_at = self._loop.time()  # silence only counts while a request is pending
             deadline = self._loop.time() + timeout_s
             waiting = self._unanswered if expects_answer else self._unwritten
             waiting.append(Unanswered(correlation_id, answer, api_key, version, deadline))
@@ -245,7 +245,7 @@ class Connection(asyncio.BufferedProtocol):
         return answer
 
     def close(self, why: ConnectError | None = None) -> None:
-        """Close the connection. Unanswered requests fail. Without a reason, what has been written still leaves."""
+        """Close the connection. Unanswered requests fail. Without a reason, buffered data is still sent."""
         if self.lost is None:
             self.lost = why or ConnectError(ConnectError.LOST, self.address, "the connection was closed")
         if self._transport is not None:
@@ -259,10 +259,10 @@ class Connection(asyncio.BufferedProtocol):
             answer = waiting.popleft().answer
             if not answer.done():
                 answer.set_exception(self.lost)
-                answer.exception()  # whoever waits gets it; if nobody does, asyncio needn't complain
+                answer.exception()  # mark it as retrieved, so that asyncio doesn't log it
 
     def _watch_until(self, deadline: float) -> None:
-        """Check the deadlines then, or after SILENCE_S, whichever comes first."""
+        """Check the deadlines at this time, or after SILENCE_S, whichever comes first."""
         when = min(deadline, (self._loop.time() if self._has_warned else self._heard_at) + SILENCE_S)
         if self._watch is None or when < self._watch.when():
             if self._watch is not None:
@@ -277,7 +277,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         name = API_BY_KEY[first.api_key].name
         if first.deadline <= self._loop.time():
-            message = f"no answer to {name} in time: the broker hangs, or the network is cut"
+            message = f"no answer to {name} in time: the broker is stuck, or the network is down"
             self.close(ConnectError(ConnectError.TIMEOUT, self.address, message))
             return
         is_silent = self._loop.time() - self._heard_at >= SILENCE_S
@@ -318,15 +318,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def _take(self, frame: bytes | memoryview) -> None:
         if not self._unanswered:
-            raise MalformedMessage("an answer that nobody asked for")
-        correlation_id, answer, api_key, version, _ = self._unanswered[
-            0
-        ]  # stays until it is clear that this answers it
+            raise MalformedMessage("an unexpected response")
+        correlation_id, answer, api_key, version, _ = self._unanswered[0]  # removed once the response matches
         header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
         if header.correlation_id != correlation_id:
             raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {correlation_id}")
         self._unanswered.popleft()
-        if answer.done():  # whoever asked has been cancelled
+        if answer.done():  # the caller was cancelled
             return
         if api_key == API_VERSIONS and _ERROR_CODE.unpack_from(frame, body_at)[0]:
             message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"
@@ -343,12 +341,12 @@ class Connection(asyncio.BufferedProtocol):
         start = self._frames.start()
         if start[:2] == b"\x15\x03":
             return ConnectError(ConnectError.TLS, self.address, "the port speaks TLS: pass ssl_context=...")
-        what = "an HTTP server" if start[:4] == b"HTTP" else foreign_protocol(start) or f"no Kafka broker: {problem}"
-        return ConnectError(ConnectError.NOT_KAFKA, self.address, f"what answers is {what}; check the port")
+        what = "an HTTP server" if start[:4] == b"HTTP" else foreign_protocol(start) or f"not a Kafka broker: {problem}"
+        return ConnectError(ConnectError.NOT_KAFKA, self.address, f"the server is {what}; check the port")
 
 
 def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None) -> ConnectError:
-    """What a failed connect most likely means."""
+    """The most likely cause of a failed connection attempt."""
     if isinstance(error, gaierror):
         return ConnectError(ConnectError.NAME, address, "the host name can't be resolved; check its spelling and DNS")
     if isinstance(error, ssl.SSLCertVerificationError):

@@ -1,4 +1,4 @@
-"""The consumer: reads records from topics, and keeps its place in each partition."""
+"""The consumer: reads records from topics, and tracks its position in each partition."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 
 
 class Consumer(AsyncioOnly, Generic[K, V]):
-    """Reads records from topics, all partitions of each.
+    """Reads records from all partitions of the given topics.
 
     >>> async with Producer("localhost:9092") as producer:
     ...     await producer.send("greetings", b"hello")
@@ -38,21 +38,21 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     ...         print(record.value)
     b'hello'
 
-    ``async for record in consumer`` goes on for ever, and waits for new records.
+    ``async for record in consumer`` runs forever, and waits for new records.
 
-    ``auto_offset_reset`` says where to begin, and where to go on if the next record has been deleted: ``"earliest"``,
+    ``auto_offset_reset`` says where to begin, and where to resume if the next record has been deleted: ``"earliest"``,
     ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading begins at the earliest record, and
     a deleted one raises a BrokerError.
 
-    If the brokers go away, that is logged within five seconds, and reading goes on when they are back. If the outage
+    If the brokers go away, that is logged within five seconds, and reading resumes when they are back. If the outage
     lasts for ``unreachable_timeout_ms``, the consumer raises its cause. With None, it never gives up.
 
     ``key_deserializer`` and ``value_deserializer`` turn bytes into your own types. They aren't called for nulls.
 
-    With ``group``, the members of the group share the partitions, and reading goes on where the group has stopped. What
-    the loop has finished is committed every ``auto_commit_interval_ms``, when a partition moves to another member, and
-    at the end. ``on_assigned``, ``on_revoked`` and ``on_lost`` are told of partitions that come and go, and may await
-    anything. With ``group_instance_id``, a restart within ``session_timeout_ms`` keeps the partitions.
+    With ``group``, the members of the group share the partitions, and reading resumes where the group left off. Records
+    that the loop has finished are committed every ``auto_commit_interval_ms``, when a partition moves to another
+    member, and on close. ``on_assigned``, ``on_revoked`` and ``on_lost`` are called as partitions come and go, and may
+    await anything. With ``group_instance_id``, a restart within ``session_timeout_ms`` keeps the partitions.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     ) -> None:
         check_positive(heartbeat_interval_ms=heartbeat_interval_ms, rebalance_timeout_ms=rebalance_timeout_ms)
         if not all(isinstance(name, str) for name in topics):
-            raise TypeError('name each topic on its own: Consumer("localhost:9092", "orders", "payments")')
+            raise TypeError('pass each topic as a separate argument: Consumer("localhost:9092", "orders", "payments")')
         if isinstance(bootstrap_servers, Iterator):  # it is read more than once
             bootstrap_servers = list(bootstrap_servers)
         self._topics = topics
@@ -114,7 +114,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._member: Member | None = None
         if group is not None:
             if not topics:
-                raise ValueError("a member of a group names the topics that it reads")
+                raise ValueError("a consumer in a group needs at least one topic")
             self._member = Member(
                 group,
                 topics,
@@ -160,7 +160,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def close(self) -> None:
         """Commit what has been handled, leave the group, and disconnect.
 
-        In a ``finally`` block that an exception passes through, the last record doesn't count as handled.
+        If this runs in a ``finally`` block during an exception, the last record doesn't count as handled.
         """
         await self.__aexit__(*sys.exc_info())
 
@@ -202,19 +202,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return self._each_presented(self._running().each())
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
-        """Read what this consumer's partitions hold now, and stop. ``until`` is ``"end"``."""
+        """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
         return self._each_presented(self._until(until))
 
     async def _until(self, until: str) -> AsyncIterator[Record]:
         if until != "end":
-            raise ValueError(f'until is "end", not {until!r}')
+            raise ValueError(f'until must be "end", not {until!r}')
         reader = self._running()
         ends = await self.end_offsets(self.assignment() - self.paused())
         async for record in reader.each_before(ends):
             yield record
 
     async def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
-        """Read many records at a time, each time from one partition. This is the fastest way to read.
+        """Read records in batches, each from one partition. This is the fastest way to read.
 
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
         ...     async for records in consumer.batches():
@@ -230,7 +230,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 yield self._presented(records)
 
     async def getone(self) -> Record[K, V]:
-        """The next record. Waits for one."""
+        """Wait for the next record, and return it."""
         while True:
             position = await self._running().poll()
             if position is not None and (records := position.hand_out(1)):
@@ -239,7 +239,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[TopicPartition, list[Record[K, V]]]:
-        """The next records of one partition. Empty if none come within ``timeout_ms``."""
+        """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
         if max_records is not None:
             check_positive(max_records=max_records)
         reader = self._running()
@@ -251,7 +251,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return {}
 
     def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
-        """What the user gets. A record that can't be deserialized stays next in line, and raises when it is first."""
+        """Deserialize records. If one fails, it is put back, and its error is raised when it comes first."""
         if self._is_plain:
             return records
         presented: list[Record[K, V]] = []
@@ -291,13 +291,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         dead_letter: str | None = None,
         until: str | None = None,
     ) -> None:
-        """Call ``handle`` for each record, for up to ``concurrency`` of them at the same time.
+        """Call ``handle`` for each record, with up to ``concurrency`` calls running at once.
 
-        Records with the same key are handled one after the other, and so are those without a key of one partition. With
-        ``order="partition"`` that holds for all records of a partition, with ``"none"`` for none.
+        Records with the same key are handled in order, and so are the keyless records of a partition.
+        ``order="partition"`` keeps all records of a partition in order, and ``"none"`` keeps no order.
 
-        If ``handle`` raises, it is called again up to ``retries`` times. Then the record is sent to the topic
-        ``dead_letter``, with headers that say where it comes from and what went wrong. Without such a topic, the error
+        If ``handle`` raises, it is retried up to ``retries`` times. Then the record is sent to the topic
+        ``dead_letter``, with headers that say where it came from and what went wrong. Without such a topic, the error
         is raised here. Only what was handled is committed, and the next call begins there. So no record is skipped.
 
         >>> async def greet(record):
@@ -307,7 +307,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         hello, b'hello'
         """
         if order not in ORDERS or concurrency < 1 or retries < 0:
-            raise ValueError(f"order is one of {', '.join(ORDERS)}; concurrency is at least 1, retries at least 0")
+            raise ValueError(
+                f"order must be one of {', '.join(ORDERS)}; concurrency must be at least 1, retries at least 0"
+            )
         reader = self._running()
 
         async def handle_one(record: Record) -> None:
@@ -323,14 +325,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             await processor.run(records, concurrency)
 
     def seek(self, where: TopicPartition, offset: int) -> None:
-        """Go on at this offset in one partition."""
+        """Move to this offset in one partition."""
         if not isinstance(offset, int) or offset < 0:
-            raise ValueError(f"an offset is a whole number from 0 on, not {offset!r}")
+            raise ValueError(f"an offset must be a non-negative integer, not {offset!r}")
         self._running().fetcher.move(self._position(where), offset)
 
     @bounded
     async def seek_to(self, moment: Moment, *partitions: TopicPartition) -> None:
-        """Go on at ``"earliest"``, ``"latest"`` or a time, in these partitions or in all.
+        """Move to ``"earliest"``, ``"latest"`` or a time, in these partitions or in all.
 
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
         ...     await consumer.seek_to("latest")
@@ -371,7 +373,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     @bounded
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit these offsets, or all that the loop has got so far, the last record included.
+        """Commit these offsets, or everything that the loop has received, including the last record.
 
         Raises BrokerError if the group has given a partition to another member in the meantime.
 
@@ -395,11 +397,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             await self._group.commit(offsets)
 
     def position(self, where: TopicPartition) -> int | None:
-        """The offset of the next record. None while it is being found out."""
+        """The offset of the next record. None while it is being looked up."""
         return self._position(where).next_offset
 
     async def lag(self) -> dict[TopicPartition, int]:
-        """How many offsets each partition has behind the position."""
+        """How far each partition's position is behind its end, in offsets."""
         positions = self._running().fetcher.positions
         ends = await self.end_offsets(positions)
         return {
@@ -409,12 +411,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         }
 
     def pause(self, *partitions: TopicPartition) -> None:
-        """Hand out no more records of these partitions, or of all."""
+        """Stop returning records from these partitions, or from all."""
         for where in partitions or self.assignment():
             self._running().fetcher.hold(self._position(where), USER)
 
     def resume(self, *partitions: TopicPartition) -> None:
-        """Go on after `pause`."""
+        """Resume reading after `pause`."""
         for where in partitions or self.assignment():
             self._running().fetcher.release(self._position(where), USER)
 

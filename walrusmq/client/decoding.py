@@ -20,13 +20,13 @@ from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.varints import read_varint
 
 MIN_RUN = 16
-"""Fewer records are faster one by one."""
+"""Shorter runs are faster to decode one by one."""
 MAX_RUN = 512
 """More records at a time wouldn't stay in the processor's cache until they are read."""
 UNLIKE_RECORDS = 128
-"""Decoded one by one before the next look for a run."""
+"""How many records are decoded one by one before looking for a run again."""
 MAX_LAYOUTS = 64
-"""Compiled formats for runs of keys or values that are kept."""
+"""How many compiled formats for runs of keys or values are cached."""
 
 _new_tuple: Any = tuple.__new__
 
@@ -44,7 +44,7 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
                 records = [record._replace(timestamp=header.max_timestamp) for record in records]
             yield records
     except IndexError:
-        raise InvalidRecord("the records end before the last of them does") from None
+        raise InvalidRecord("the last record is truncated") from None
     if at != len(body):
         raise InvalidRecord(f"{len(body) - at} bytes after the last record")
 
@@ -87,12 +87,12 @@ def _decode_alike(
 
 @lru_cache(MAX_LAYOUTS)
 def _layout(size: int, stride: int, count: int) -> Struct:
-    """Cuts out ``count`` strings of one size, which begin ``stride`` bytes apart."""
+    """A format that extracts ``count`` strings of one size, which begin ``stride`` bytes apart."""
     return Struct(f"{size}s{stride - size}x" * (count - 1) + f"{size}s")
 
 
 def _consecutive(body: bytes, at: int, number: int, stride: int, count: int) -> int:
-    """How many records have the numbers from ``number`` on without a gap; 0 if not all of those that could."""
+    """How many records are numbered consecutively from ``number``. Returns 0 if the run has a gap."""
     limit, last_at = (ONE_BYTE_NUMBERS, at) if number < ONE_BYTE_NUMBERS else (TWO_BYTE_NUMBERS, at + 1)
     count = min(count, limit - number)
     first, last = body[at : at + stride * count : stride], body[last_at : last_at + stride * count : stride]
@@ -116,7 +116,7 @@ def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base
 def _decode_each(
     body: bytes, at: int, count: int, topic: str, partition: int, header: BatchHeader
 ) -> tuple[list[Record], int]:
-    """So many records from ``at`` on, and where they end. Nearly all numbers have one or two bytes."""
+    """Decode records one by one from ``at``. Returns them and their end. Nearly all numbers have one or two bytes."""
     records: list[Record] = []
     add, new = records.append, tuple.__new__
     base_offset, base_timestamp = header.base_offset, header.base_timestamp

@@ -1,7 +1,7 @@
 """Encodes the records of a batch. This is the hot path of a producer.
 
-A busy producer takes hundreds of records in each millisecond. Those without key and headers differ only in their
-numbers and values. Such a *run* is encoded a column at a time, the way `decoding` reads it.
+A busy producer accepts hundreds of records per millisecond. Those with no key or headers differ only in their numbers
+and values. Such a *run* is encoded a column at a time, the way `decoding` reads it.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from walrusmq.protocol.records.varints import varint
 Unsent = list[Any]
 """Records before they have offsets, in one flat list: timestamp in ms, key, value, packed headers, timestamp, ...
 
-A run has a list of values in the place of the value. The garbage collector has no tuples to track."""
+A run has a list of values instead of the value. The garbage collector has no tuples to track."""
 FIELDS = 4
 NO_HEADERS = b"\0"
 RECORD_OVERHEAD_BYTES = 24
-"""The most that a record takes besides its key, value and headers."""
+"""The maximum size of a record, excluding its key, value and headers."""
 ONE_BYTE_NUMBERS = 64
 TWO_BYTE_NUMBERS = 8192
 """Varints below these take one and two bytes."""
@@ -39,11 +39,11 @@ _NULL = varint(-1)
 _VARINTS = _Varints({number: varint(number) for number in range(TWO_BYTE_NUMBERS)})
 FIRST_BYTES = bytes(each[0] for each in _VARINTS.values())
 LAST_BYTES = bytes(each[-1] for each in _VARINTS.values())
-"""Of the varints from 0 on."""
+"""The first and last bytes of each varint, indexed by its value."""
 
 
 def pack_headers(headers: Headers) -> bytes:
-    """The end of a record that has these headers."""
+    """Encode headers as the last part of a record."""
     parts = [_VARINTS[len(headers)]]
     for name, value in headers:
         encoded = name.encode("utf-8", "surrogateescape")
@@ -52,7 +52,7 @@ def pack_headers(headers: Headers) -> bytes:
 
 
 def encode_batch(records: Unsent, codec: Codec, producer_id: int, epoch: int, sequence: int) -> bytearray:
-    """A whole batch, as Produce takes it. Raises CodecMissing."""
+    """Encode a whole batch for a Produce request. Raises CodecMissing."""
     body, count = _encode_records(records)
     header = BatchHeader(
         base_offset=0,
@@ -73,7 +73,7 @@ def encode_batch(records: Unsent, codec: Codec, producer_id: int, epoch: int, se
 
 
 def without_runs(records: Unsent) -> Unsent:
-    """The same records, each with all its fields."""
+    """Expand runs into individual records."""
     single: Unsent = []
     for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True):
         for each in value if type(value) is list else [value]:
@@ -82,7 +82,7 @@ def without_runs(records: Unsent) -> Unsent:
 
 
 def timestamps_of(records: Unsent) -> list[int]:
-    """One for each record."""
+    """The timestamp of each record."""
     timestamps: list[int] = []
     for timestamp, value in zip(records[::FIELDS], records[2::FIELDS], strict=True):
         if type(value) is list:
@@ -93,7 +93,7 @@ def timestamps_of(records: Unsent) -> list[int]:
 
 
 def _encode_records(records: Unsent) -> tuple[bytes, int]:
-    """The records, numbered from 0, and how many they are."""
+    """Encode the records, numbered from 0. Returns them and their count."""
     parts: list[bytes | bytearray] = []
     number, time, last_timestamp = 0, b"", None
     for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True):
@@ -113,9 +113,9 @@ def _encode_records(records: Unsent) -> tuple[bytes, int]:
 
 
 def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearray:
-    """Records without key and headers, numbered from ``first``."""
+    """Encode records with no key or headers, numbered from ``first``."""
     end = first + len(values)
-    for wider in (ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS):  # a batch never has a million, where four bytes begin
+    for wider in (ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS):  # no batch is large enough for four-byte varints
         if first < wider < end:
             return _encode_run(values[: wider - first], first, time) + _encode_run(values[wider - first :], wider, time)
     number = _VARINTS[first]

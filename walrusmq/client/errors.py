@@ -1,4 +1,4 @@
-"""What the clients raise. Every message says what happened and what to do next."""
+"""The clients' exceptions. Every message says what happened and what to do next."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ class ClientError(Exception):
     """The base of all errors that the clients raise, except for wrong arguments (TypeError, ValueError)."""
 
     is_retriable = False
-    """Whether the same may succeed later."""
+    """Whether a retry may succeed."""
 
 
 class ConnectError(ClientError):
-    """A node can't be reached, or what answers isn't a Kafka broker.
+    """A node can't be reached, or the server isn't a Kafka broker.
 
     ``reason`` is one of the ``*`` constants of this class, and ``address`` is the node's ``host:port``.
     """
@@ -31,13 +31,13 @@ class ConnectError(ClientError):
     LOGIN = "login"
     """The broker expects a login (SASL), or refuses this one."""
     NOT_KAFKA = "not kafka"
-    """Something else than a Kafka broker answers."""
+    """The server isn't a Kafka broker."""
     VERSION = "version"
     """The broker is too old for these clients."""
     LOST = "lost"
-    """The connection was lost. Requests that were on their way may have taken effect."""
+    """The connection was lost. Requests in flight may have taken effect."""
     OTHER = "other"
-    """The system gave another reason, which the message names."""
+    """Any other system error. The message names it."""
 
     def __init__(self, reason: str, address: str, message: str) -> None:
         super().__init__(f"{address}: {message}" if address else message)
@@ -103,7 +103,7 @@ _HINTS = {
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "the broker's ACLs don't allow this",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "the broker's ACLs don't allow this",
 }
-"""What to do about an error that the broker sends without a text."""
+"""Advice for errors that the broker sends without a message."""
 
 
 def check(code: int, what: str, message: str | None = None) -> None:

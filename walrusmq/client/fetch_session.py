@@ -1,6 +1,7 @@
-"""What one node has been told that a consumer reads from it (KIP-227). No I/O.
+"""A consumer's fetch session with one node (KIP-227). No I/O.
 
-The node remembers it, so a request only names what has changed. It costs the same with one partition as with thousands.
+The node remembers the partitions, so a request lists only changes. It costs the same for one partition as for
+thousands.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ from walrusmq.protocol.messages.fetch import (
 MAX_WAIT_MS = 500
 """How long a node may wait for new records before it answers."""
 BUSY_WAIT_MS = 20
-"""The same while some partitions are left out, because their last records haven't been read yet."""
+"""The wait while some partitions are left out because they still have unread records."""
 MAX_ANSWER_BYTES = 16 << 20
 NO_SESSION = 0
 FULL = 0
 """The epoch of a request that names everything, and asks for a new session."""
 MAX_EPOCH = 2**31 - 1
-"""After this epoch comes 1."""
+"""The epoch wraps to 1 after this."""
 NOT_SENT = -1
 
 Answer = tuple[Position, PartitionData]
@@ -48,13 +49,13 @@ class FetchSession:
 
     def __init__(self, metadata: Metadata) -> None:
         self.is_asking = False
-        """Whether a request is on its way."""
+        """Whether a request is in flight."""
         self.has_answered = False
         self._left_out: set[Position] = set()
-        """Not read now, as enough of their records wait to be handled."""
+        """Partitions that aren't fetched for now, because enough of their records are buffered."""
         self._metadata = metadata
         self._members: dict[Position, tuple[int, bytes]] = {}
-        """What to read, with the offset and the topic's id that the node was last told."""
+        """The partitions to fetch, with the offset and topic id last sent to the node."""
         self._changed: dict[Position, None] = {}
         self._forgotten: dict[tuple[str, bytes, int], None] = {}
         self._id = NO_SESSION
@@ -64,7 +65,7 @@ class FetchSession:
         return bool(self._members)
 
     def add(self, position: Position) -> None:
-        """Read a partition from here, or from another offset than before."""
+        """Add a partition to the session, or update its offset."""
         name, partition = position.where
         topic_id = self._metadata.topics[name].topic_id
         offset, told_id = self._members.setdefault(position, (NOT_SENT, topic_id))
@@ -82,7 +83,7 @@ class FetchSession:
         self._left_out.add(position)
 
     def remove(self, position: Position) -> None:
-        """Read a partition no more."""
+        """Stop fetching a partition."""
         self._left_out.discard(position)
         told = self._members.pop(position, None)
         if told is not None:
@@ -123,7 +124,7 @@ class FetchSession:
         )
 
     def take(self, response: FetchResponse, positions: Mapping[TopicPartition, Position]) -> Iterator[Answer]:
-        """What the node says of the partitions that are still read from it, and from the same offset."""
+        """The results for partitions that are still fetched from this node, at the same offset."""
         if response.error_code:
             self.reset()
             if response.error_code not in SESSION_LOST:

@@ -1,4 +1,4 @@
-"""What moves records to a consumer: finds offsets and leaders, and keeps a request waiting at each of them."""
+"""Fetches a consumer's records: finds offsets and leaders, and keeps a request pending at each leader."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
 
 LEADERS = -1
 OFFSETS = -2
-"""BackgroundJobs besides connecting to a node, which has the node's id."""
+"""Job keys. A job that connects to a node uses the node's id."""
 FETCHING = "fetch"
-"""These requests wait at the broker, so they have a connection to each leader of their own."""
+"""Fetches wait at the broker, so they use a separate connection to each leader."""
 MAX_BUFFERED_BYTES = 64 << 20
-"""Nothing is fetched while so much hasn't been read."""
+"""Fetching pauses while this much is unread."""
 BEFORE_ASKING_S = 0.02
-"""For leaders. The node that has refused may need a moment itself."""
+"""The delay before looking up leaders. The node that refused may not know the new one yet."""
 
 log = logging.getLogger("walrusmq.client")
 
 
 class Fetcher:
-    """Fetches for all positions. Who reads them waits for `change`, and tells of each read or move with `look_at`."""
+    """Fetches for all positions. The reader waits for `change`, and calls `look_at` after each read or seek."""
 
     def __init__(self, cluster: Cluster, reset_to: int | None, unreachable_timeout_s: float | None = None) -> None:
         self.positions: dict[TopicPartition, Position] = {}
         self.readable: OrderedDict[Position, int] = OrderedDict()
-        """Those with records to hand out, and the bytes that they hold. They take turns."""
+        """Positions with buffered records, and their sizes. They are read in turn."""
         self.failure: BaseException | None = None
-        """What ended the fetcher."""
+        """The error that stopped the fetcher."""
         self._cluster = cluster
         self._reset_to = reset_to
         self._unreachable_timeout_s = unreachable_timeout_s
@@ -55,7 +55,7 @@ class Fetcher:
         self._change = asyncio.Event()
 
     def add(self, where: TopicPartition, offset: int) -> Position:
-        """Read a partition from this offset on."""
+        """Start fetching a partition at this offset."""
         position = self.positions[where] = Position(where)
         self.move(position, offset)
         return position
@@ -66,23 +66,23 @@ class Fetcher:
         self.look_at(position)
 
     def release(self, position: Position, who: str) -> None:
-        """Lift a pause."""
+        """Resume a partition."""
         position.holds.discard(who)
         self.look_at(position)
 
     def remove(self, where: TopicPartition) -> None:
-        """Read a partition no more."""
+        """Stop fetching a partition."""
         position = self.positions.pop(where)
         position.move(None)
         self.look_at(position)
 
     def move(self, position: Position, offset: int | None) -> None:
-        """Go on at another offset. None: where ``auto_offset_reset`` says."""
+        """Seek to an offset. With None, ``auto_offset_reset`` decides."""
         position.move(offset)
         self.look_at(position)
 
     def look_at(self, position: Position) -> None:
-        """Something about a position has changed: fetch what it needs now. It goes to the end of the line."""
+        """Recheck what a changed position needs, and move it to the back of the queue."""
         self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
             self.readable[position] = position.buffered_bytes
@@ -91,14 +91,14 @@ class Fetcher:
         self._soon()
 
     async def change(self) -> None:
-        """Wait until there may be something to read. Raises what ended the fetcher."""
+        """Wait until there may be something to read. Raises the error that stopped the fetcher."""
         if self.failure is None:
             await self._change.wait()
         if self.failure is not None:
             raise self.failure
 
     def end(self, why: BaseException) -> None:
-        """Fetch nothing more. Whoever waits gets the error."""
+        """Stop fetching. Waiters get the error."""
         if self.failure is not None:
             return
         self.failure = why
@@ -110,21 +110,21 @@ class Fetcher:
         self.notify()
 
     async def stop(self, why: BaseException) -> None:
-        """End, and wait until nothing runs any more."""
+        """Stop fetching, and wait for all jobs to end."""
         self.end(why)
         await self._jobs.stopped()
 
     def notify(self) -> None:
-        """Wake those who wait for a change."""
+        """Wake the tasks that are waiting for a change."""
         self._change.set()
-        self._change.clear()  # those that wait go on, later ones wait for the next change
+        self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
     def _soon(self) -> None:
         if self._next_turn is None and self.failure is None:
             self._next_turn = self._loop.call_soon(self._safe_turn)
 
     def _turn(self) -> None:
-        """Look at what has changed, and have a request waiting at each leader."""
+        """Process the changed positions, and keep a request pending at each leader."""
         self._next_turn = None
         changed, self._changed = self._changed, {}
         for position in changed:
@@ -139,7 +139,7 @@ class Fetcher:
         self.notify()
 
     def note_outage(self, what: str, problem: ClientError | None) -> None:
-        """Something that the consumer needs has failed, or works again (None). A long outage is fatal."""
+        """Record a failure, or a recovery (None). A long outage is fatal."""
         if problem is None:
             if what in self._outages:
                 self._outages.pop(what)[0].cancel()
@@ -150,7 +150,7 @@ class Fetcher:
             self._outages[what] = timer, problem
 
     def _place(self, position: Position) -> bool:
-        """Have a position read from its leader, or not at all. False if something has to be found out before."""
+        """Add a position to its leader's session, or leave it out. Returns False if a lookup is needed first."""
         session = None
         is_known = True
         if self.positions.get(position.where) is position and position.error is None:
@@ -179,10 +179,10 @@ class Fetcher:
         return is_known
 
     def _check_topic(self, position: Position) -> None:
-        """Begin at the start of a topic that was made anew: offsets of the old one would skip its first records."""
+        """Read a recreated topic from the start. The old topic's offsets would skip its first records."""
         topic_id = self._cluster.metadata.topics[position.where.topic].topic_id
         if position.topic_id is not None and position.topic_id != topic_id:
-            log.warning("%s was deleted and made again: reading goes on at its start", position.where.topic)
+            log.warning("%s was deleted and recreated: reading it from the start", position.where.topic)
             self.move(position, 0)
         position.topic_id = topic_id
 
@@ -226,7 +226,7 @@ class Fetcher:
             raise
 
     def _give_up(self, node_id: int) -> None:
-        """Look for other leaders of what was read from a node that can't be reached."""
+        """Look for new leaders for the partitions of an unreachable node."""
         self._cluster.metadata.forget_node(node_id)
         session = self._sessions.pop(node_id, None)
         for position, its_session in self._session_of.items():
@@ -251,14 +251,14 @@ class Fetcher:
         self._soon()
 
     def _take(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
-        """Take the records of a partition, or do what the error asks for."""
+        """Buffer a partition's records, or handle its error."""
         metadata, where = self._cluster.metadata, position.where
         if not data.error_code:
             position.end = data.high_watermark
             if data.records:
                 position.take(data.records)
         elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
-            log.warning("%s has no offset %s: reading goes on where auto_offset_reset says", where, position.fetched)
+            log.warning("%s has no offset %s: falling back to auto_offset_reset", where, position.fetched)
             position.move(None)
         else:
             error = BrokerError(data.error_code, f"reading {where} at offset {position.fetched}")

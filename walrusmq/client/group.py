@@ -1,4 +1,4 @@
-"""A consumer's life in its group: joining, giving partitions back, committing, and sending heartbeats."""
+"""A consumer's group membership: joining, revoking partitions, committing, and sending heartbeats."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 JOINING = "join"
 """These requests wait for the other members, so they have a connection of their own."""
 METADATA_AGE_S = 30.0
-"""So often the leader looks whether there are new partitions."""
+"""How often the leader checks for new partitions."""
 HEARTBEATS = "heartbeats"
 LEAVE_TIMEOUT_S = 5.0
 JOIN_AGAIN_AFTER_S = 0.1
@@ -28,11 +28,11 @@ log = logging.getLogger("walrusmq.client")
 
 Partitions = frozenset[TopicPartition]
 Listener = Callable[[Partitions], Awaitable[None] | None]
-"""Is told of partitions, and may await anything."""
+"""A rebalance callback. It gets the partitions, and may await anything."""
 
 
 class Listeners:
-    """What the user wants to be told of."""
+    """The user's rebalance callbacks."""
 
     def __init__(self, on_assigned: Listener | None, on_revoked: Listener | None, on_lost: Listener | None) -> None:
         self.on_assigned = on_assigned
@@ -43,8 +43,8 @@ class Listeners:
 class Group:
     """Keeps a consumer in its group.
 
-    Two tasks run side by side. One joins, and joins again when it has to. The other sends heartbeats, also while the
-    first waits for a slow handler or listener. So nothing that the user awaits can cost the membership.
+    Two tasks run concurrently. One joins, and rejoins when necessary. The other sends heartbeats, even while the first
+    waits for a slow handler or listener. So the consumer stays in the group whatever the user's code awaits.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class Group:
         self.member = member
         self._has_joined = False
         self._is_joining = False
-        """Whether a request is on its way whose answer brings a new generation."""
+        """Whether a request that will start a new generation is in flight."""
         self._cluster = cluster
         self._reader = reader
         self._listeners = listeners
@@ -95,7 +95,7 @@ class Group:
             log.warning("couldn't leave group %s: %s", self.member.group, error)
 
     async def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """Commit offsets as a member. Raises BrokerError if others have the partitions by now."""
+        """Commit offsets as a member. Raises BrokerError if the partitions have been reassigned."""
         backoff = Backoff(self._cluster.request_timeout_s)
         while True:
             generation, owned = self.member.generation, self.member.owned
@@ -110,12 +110,12 @@ class Group:
                     raise
 
     def _is_superseded(self, generation: int) -> bool:
-        """Whether our own join may have ended this generation while another request was on its way."""
+        """Whether our own join may have ended this generation while another request was in flight."""
         return self.member.generation >= 0 and (self._is_joining or generation != self.member.generation)
 
     async def _commit_now(self, offsets: Mapping[TopicPartition, int]) -> None:
         member = self.member
-        if member.generation < 0:  # the broker would take this for a commit from outside the group
+        if member.generation < 0:  # the broker would treat this as a commit from outside the group
             why = "others may read these partitions now"
             raise BrokerError(ErrorCode.ILLEGAL_GENERATION, f"committing for group {member.group}", why)
         await commit(
@@ -129,7 +129,7 @@ class Group:
         self._committed.update(offsets)
 
     async def _guard(self, work: Awaitable[None]) -> None:
-        """What ends a task raises in the consumer's caller."""
+        """Pass a task's exception on to the consumer's caller."""
         try:
             await work
         except Exception as error:
@@ -154,7 +154,7 @@ class Group:
             await self._must_join.wait()
 
     async def _join(self) -> None:
-        """Join, until the partitions of this member are settled."""
+        """Join and rejoin until this member's assignment is stable."""
         member = self.member
         if not member.is_cooperative and not member.has_lost:
             await self._revoke(member.owned)
@@ -179,13 +179,13 @@ class Group:
                 return
 
     async def _ask(self, request: Any, wait_s: float) -> Any:
-        """Ask the coordinator, which may let us wait for the other members."""
+        """Ask the coordinator, which may make us wait for the other members."""
         return await self._cluster.ask_coordinator(
             self.member.group, request, lambda response: [response.error_code], purpose=JOINING, wait_s=wait_s
         )
 
     async def _count_partitions(self) -> dict[str, int]:
-        """The partitions of all topics that members read, if this one has to divide them."""
+        """The partition counts of all subscribed topics, if this member is the leader."""
         topics = self.member.topics_of_all()
         if topics:
             await self._cluster.refresh(topics)
@@ -203,7 +203,7 @@ class Group:
         await self._reader.begin(offsets, lambda: self._call_listener(self._listeners.on_assigned, partitions))
 
     async def _revoke(self, partitions: Partitions) -> None:
-        """Finish what is in hand, commit it, and let others have the partitions."""
+        """Finish the records in progress, commit them, and release the partitions."""
         if not partitions:
             return
         await self._reader.settle(partitions, self._rebalance_timeout_s)
@@ -213,7 +213,7 @@ class Group:
         self._forget(partitions)
 
     async def _lose(self) -> None:
-        """The group has gone on without us. Others may read these partitions already, so there is nothing to commit."""
+        """The group has dropped this member. Its partitions may have new owners, so nothing is committed."""
         member = self.member
         lost, member.owned, member.has_lost = member.owned, frozenset(), False
         if lost:
@@ -237,10 +237,10 @@ class Group:
                 if waiting is not None:
                     await waiting
         except TimeoutError:
-            log.warning("group %s: a listener took too long, and the rebalance goes on without it", self.member.group)
+            log.warning("group %s: a listener took too long, and the rebalance continues without it", self.member.group)
 
     async def _keep_alive(self) -> None:
-        """Send heartbeats, commit now and then, and look for new partitions."""
+        """Send heartbeats, commit periodically, and look for new partitions."""
         loop = asyncio.get_running_loop()
         committed_at = looked_at = loop.time()
         while True:
@@ -280,7 +280,7 @@ class Group:
         self._reader.fetcher.note_outage(HEARTBEATS, None)
 
     async def _commit_finished(self, commit: Callable[[Mapping[TopicPartition, int]], Awaitable[None]]) -> None:
-        """Commit what has been handled since the last time. If the group has gone on, others will handle it again."""
+        """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
         finished = {
             where: offset
             for where, offset in self._reader.finished().items()

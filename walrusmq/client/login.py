@@ -1,4 +1,4 @@
-"""Logging in with a name and a password: SASL PLAIN (RFC 4616) and SCRAM (RFC 5802)."""
+"""Username and password authentication: SASL PLAIN (RFC 4616) and SCRAM (RFC 5802)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Login:
     def of(cls, mechanism: str, username: str | None, password: str | None) -> Login | None:
         """Check a client's arguments. None if it doesn't log in. Raises ValueError."""
         if mechanism != "PLAIN" and mechanism not in HASHES:
-            raise ValueError(f"sasl_mechanism is one of PLAIN, {', '.join(HASHES)}, not {mechanism!r}")
+            raise ValueError(f"sasl_mechanism must be one of PLAIN, {', '.join(HASHES)}, not {mechanism!r}")
         if username is None and password is None and mechanism == "PLAIN":
             return None
         if not username or not password:
@@ -43,7 +43,7 @@ class Login:
         return cls(mechanism, username, password)
 
     async def run(self, exchange: Exchange) -> None:
-        """Prove who we are. Raises LoginFailed."""
+        """Authenticate. Raises LoginFailed."""
         if self.mechanism == "PLAIN":
             await exchange(f"\0{self.username}\0{self.password}".encode())
         else:

@@ -1,7 +1,7 @@
-"""A member of a consumer group: what it asks the coordinator, and what the answers mean. No I/O and no clock.
+"""A group member's protocol: it builds requests and interprets responses. No I/O and no clock.
 
-A member joins, and gets its partitions by a second request. The leader of the group divides them for all. From then on
-the member sends heartbeats; their answers tell it when to join again.
+A member sends JoinGroup, then gets its partitions with SyncGroup. The group's leader assigns them. After that the
+member sends heartbeats, whose responses tell it when to rejoin.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupReq
 PROTOCOL_TYPE = "consumer"
 NO_GENERATION = -1
 VERSION = 3
-"""Of subscriptions and assignments. Other members may have older ones."""
+"""The version of subscriptions and assignments. Other members may use older ones."""
 _VERSION = Struct(">h")
 
 LOST = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
-"""The group has gone on without this member."""
+"""These errors mean that the group has dropped this member."""
 JOIN_AGAIN = LOST | {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.MEMBER_ID_REQUIRED}
 
 
 class Member:
-    """What the coordinator knows this consumer by, and what it owns."""
+    """A consumer's identity in its group, and the partitions that it owns."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Member:
         rebalance_timeout_ms: int,
     ) -> None:
         if not assignors or not ASSIGNORS.keys() >= set(assignors):
-            raise ValueError(f"assignors is a list of {', '.join(ASSIGNORS)}, not {assignors!r}")
+            raise ValueError(f"assignors must be a list of {', '.join(ASSIGNORS)}, not {assignors!r}")
         self.group = group
         self.topics = frozenset(topics)
         self.instance_id = instance_id
@@ -61,7 +61,7 @@ class Member:
         self.owned: frozenset[TopicPartition] = frozenset()
         self.is_leader = False
         self.has_lost = False
-        """Whether others may have got what this member owned, without its consent."""
+        """Whether this member's partitions may have been reassigned before it released them."""
         self._assignors = assignors
         self._session_timeout_ms = session_timeout_ms
         self._rebalance_timeout_ms = rebalance_timeout_ms
@@ -70,7 +70,7 @@ class Member:
 
     @property
     def is_cooperative(self) -> bool:
-        """Whether the member keeps its partitions while it joins again."""
+        """Whether the member keeps its partitions while it rejoins."""
         return COOPERATIVE.issuperset(self._assignors)
 
     def join_request(self) -> JoinGroupRequest:
@@ -95,7 +95,7 @@ class Member:
         )
 
     def take_join(self, response: JoinGroupResponse) -> bool:
-        """Whether this is a member now. If not, join again. Raises BrokerError."""
+        """Whether the join succeeded. If not, rejoin. Raises BrokerError."""
         if response.error_code == ErrorCode.MEMBER_ID_REQUIRED:
             self.member_id = response.member_id
         if not self._accepts(response.error_code, "joining"):
@@ -108,11 +108,11 @@ class Member:
         return True
 
     def topics_of_all(self) -> frozenset[str]:
-        """What the members want to read, for the leader to divide. Empty for all others."""
+        """The topics of all members, for the leader to assign. Empty unless this member is the leader."""
         return frozenset[str]().union(*(each.topics for each in self._subscriptions.values()))
 
     def sync_request(self, counts: Counts) -> SyncGroupRequest:
-        """Ask for the partitions. The leader's request has those of all members."""
+        """Request the assignment. The leader's request carries the assignments of all members."""
         assignments = []
         if self._subscriptions:
             divided = ASSIGNORS[self._assignor](self._subscriptions, counts)
@@ -131,7 +131,7 @@ class Member:
         )
 
     def take_sync(self, response: SyncGroupResponse) -> frozenset[TopicPartition] | None:
-        """The partitions that this member has now. None: join again. Raises BrokerError."""
+        """This member's new partitions, or None if it must rejoin. Raises BrokerError."""
         if not self._accepts(response.error_code, "getting partitions"):
             return None
         return frozenset(decode_assignment(response.assignment))
@@ -146,7 +146,7 @@ class Member:
         )
 
     def is_settled(self, error_code: int) -> bool:
-        """Whether the group goes on as it is, by the answer to a heartbeat. If not, join again. Raises BrokerError."""
+        """Whether a heartbeat response says that the group is stable. If not, rejoin. Raises BrokerError."""
         return self._accepts(error_code, "sending a heartbeat")
 
     def leave_request(self) -> LeaveGroupRequest | None:
@@ -170,7 +170,7 @@ class Member:
 
 
 def _subscription(member: JoinGroupResponseMember) -> Subscription:
-    """What another member wants. Its version may be older, or newer than ours."""
+    """Decode another member's subscription. Its version may be older, or newer than ours."""
     version = min(_VERSION.unpack_from(member.metadata)[0], VERSION)
     said, _ = codec(ConsumerProtocolSubscription, version).decode(member.metadata, _VERSION.size)
     owned = frozenset(

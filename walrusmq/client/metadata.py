@@ -1,4 +1,4 @@
-"""What a client knows of the cluster: nodes, topics, and who leads each partition. No I/O."""
+"""A client's view of the cluster: nodes, topics and partition leaders. No I/O."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Node(NamedTuple):
 
 
 class Topic:
-    """A topic with the leader of each of its partitions, by their numbers."""
+    """A topic and its leaders, indexed by partition."""
 
     __slots__ = ("epochs", "leaders", "name", "topic_id")
 
@@ -47,7 +47,7 @@ class Topic:
 
 
 class Endpoint(Protocol):
-    """A node in an answer that names a new leader (KIP-951)."""
+    """A node in a response that names a new leader (KIP-951)."""
 
     node_id: int
     host: str
@@ -56,7 +56,7 @@ class Endpoint(Protocol):
 
 
 class Metadata:
-    """The cluster as the last answers described it."""
+    """The cluster as the latest responses described it."""
 
     def __init__(self) -> None:
         self.cluster_id: str | None = None
@@ -66,7 +66,7 @@ class Metadata:
         self._names: dict[bytes, str] = {}
 
     def take(self, response: MetadataResponse) -> dict[str, int]:
-        """Learn from an answer. Returns the error codes of the topics that it has no leaders for."""
+        """Apply a response. Returns the error codes of the topics that it has no leaders for."""
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id
         self.nodes = {each.node_id: Node(each.node_id, each.host, each.port, each.rack) for each in response.brokers}
@@ -90,7 +90,7 @@ class Metadata:
         return errors
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
-        """An answer may be older than a hint, so a leader only changes to one of a later epoch."""
+        """A response may be older than a hint, so a leader only changes to one of a later epoch."""
         for partition, epoch in enumerate(known.epochs[: len(topic.epochs)]):
             if epoch > topic.epochs[partition] and known.leaders[partition] in self.nodes:
                 topic.leaders[partition], topic.epochs[partition] = known.leaders[partition], epoch
@@ -106,7 +106,7 @@ class Metadata:
         return self._names.get(topic_id)
 
     def leader(self, topic: str, partition: int) -> int | None:
-        """Who leads a partition, if that is known."""
+        """A partition's leader, if known."""
         known = self.topics.get(topic)
         if known is None or partition >= len(known.leaders):
             return None
@@ -114,7 +114,7 @@ class Metadata:
         return leader if leader in self.nodes else None
 
     def follow(self, topic: str, partition: int, hint: Any, endpoints: Iterable[Endpoint]) -> bool:
-        """Take the new leader that a refusal named. False if it named none that is new and can be reached."""
+        """Follow the leader hint in an error response. Returns False unless it names a new, reachable leader."""
         for each in endpoints:
             self.nodes[each.node_id] = Node(each.node_id, each.host, each.port, each.rack)
         known = self.topics.get(topic)
@@ -127,11 +127,11 @@ class Metadata:
         return True
 
     def lose_leader(self, topic: str, partition: int) -> None:
-        """Forget who leads a partition, since that node says that it doesn't."""
+        """Forget a partition's leader, because that node says it no longer leads."""
         known = self.topics.get(topic)
         if known is not None and partition < len(known.leaders):
             known.leaders[partition] = NOBODY
 
     def forget_node(self, node_id: int) -> None:
-        """Forget a node that can't be reached. The next answer names it again if it is still a member."""
+        """Forget a node that can't be reached. The next response lists it again if it is still a member."""
         self.nodes.pop(node_id, None)

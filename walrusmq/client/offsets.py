@@ -16,14 +16,14 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOf
 LATEST = -1
 EARLIEST = -2
 CONSUMER = -1
-"""In the place of a replica's id."""
+"""The replica id that consumers send."""
 
 Moment = str | int | datetime.datetime
 """``"earliest"``, ``"latest"``, or a time: in ms since 1970, or as a datetime."""
 
 
 def timestamp_of(moment: Moment) -> int:
-    """How ListOffsets says it. Raises ValueError.
+    """Convert a moment to a ListOffsets timestamp. Raises ValueError.
 
     >>> timestamp_of("earliest"), timestamp_of(datetime.datetime(2024, 1, 1, tzinfo=datetime.UTC))
     (-2, 1704067200000)
@@ -54,7 +54,7 @@ async def find_offsets(cluster: Cluster, wanted: Mapping[TopicPartition, int]) -
 async def find_some_offsets(
     cluster: Cluster, wanted: Mapping[TopicPartition, int]
 ) -> tuple[dict[TopicPartition, int], ClientError | None]:
-    """Ask once. Returns what was found, and why the rest wasn't. Raises an error that won't pass."""
+    """Try once. Returns the offsets found, and why the rest failed. Raises errors that aren't retriable."""
     by_leader: dict[int, dict[TopicPartition, int]] = defaultdict(dict)
     if unknown := {where.topic for where in wanted if cluster.metadata.leader(*where) is None}:
         try:

@@ -1,4 +1,4 @@
-"""Which partition a record goes to, the same as with Kafka's own clients."""
+"""Chooses a record's partition the same way as Kafka's own clients."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def murmur2(data: bytes) -> int:
 
 @lru_cache(MAX_REMEMBERED_KEYS)
 def partition_for(key: bytes, partitions: int) -> int:
-    """The partition of a key, out of so many.
+    """The partition for a key, given the partition count.
 
     >>> partition_for(b"customer-7", 12) == partition_for(b"customer-7", 12)
     True

@@ -1,4 +1,4 @@
-"""Where a consumer is in each of its partitions, and what it has fetched and not yet handed out. No I/O, no clock."""
+"""A consumer's position in each partition, and its buffered records. No I/O and no clock."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.record_bytes import unpack
 
 PARTITION_BYTES = 1 << 20
-"""No more is fetched from a partition while so much of it hasn't been read."""
+"""A partition isn't fetched while this much of it is unread."""
 MAX_UNPACKED_BYTES = 256 << 20
-"""Of one batch. No broker accepts one that needs more."""
+"""The limit for one batch. No broker accepts one that needs more."""
 
 USER, GROUP = "user", "group"
 
@@ -57,14 +57,14 @@ class Position:
         self.holds: set[str] = set()
         """Who has paused the partition: USER, GROUP, or both. Neither can lift the other's pause."""
         self.end = -1
-        """The offset behind the last record that consumers may read, as the leader said last; -1 if it hasn't yet."""
+        """The offset after the last readable record, as last reported by the leader, or -1 if unknown."""
         self.move(None)
 
     def __repr__(self) -> str:
         return str(self.where)
 
     def move(self, offset: int | None) -> None:
-        """Go on at another offset, and drop what was fetched. None: it has to be found out first."""
+        """Seek to an offset, and drop the buffered records. None means that it must be looked up first."""
         self.fetched = offset
         """The next offset to fetch."""
         self.buffered_bytes = 0
@@ -73,7 +73,7 @@ class Position:
         self.hand = 0
         """How many of those, the last ones, are still being handled."""
         self.error: ClientError | None = None
-        """Why nothing can be read here, until the position is moved."""
+        """The error that blocks this partition until the next seek."""
         self.unpacked: list[Record] = []
         self._unhandled: deque[int] = deque()
         self._handled: set[int] = set()
@@ -96,11 +96,11 @@ class Position:
 
     @property
     def committable(self) -> int | None:
-        """What a manual commit stores. It includes the loop's record, but none that `process` still works on."""
+        """What a manual commit stores. It includes the loop's record, but none that `process` is still working on."""
         return self._unhandled[0] if self._unhandled else self.next_offset
 
     def take_back(self, count: int) -> None:
-        """Hand out the last records again."""
+        """Put the last records back, so that they are returned again."""
         self.at -= count
         self.hand -= count
 
@@ -113,12 +113,12 @@ class Position:
         return self.hand > 0 or bool(self._unhandled)
 
     def begin(self, offset: int) -> None:
-        """A record is going to be handled beside others."""
+        """Mark a record as being handled concurrently."""
         self._unhandled.append(offset)
 
     def finish(self, offset: int) -> None:
         """A record has been handled, perhaps before earlier ones."""
-        if self._unhandled and self._unhandled[0] <= offset <= self._unhandled[-1]:  # else a seek came between
+        if self._unhandled and self._unhandled[0] <= offset <= self._unhandled[-1]:  # otherwise there was a seek
             self._handled.add(offset)
         while self._unhandled and self._unhandled[0] in self._handled:
             self._handled.remove(self._unhandled.popleft())
@@ -138,11 +138,11 @@ class Position:
 
     @property
     def is_amid_batch(self) -> bool:
-        """Whether the rest of a batch comes next, for which nothing has to be fetched."""
+        """Whether part of the current batch is left, so that no fetch is needed."""
         return self._chunks is not None and not self.holds
 
     def take(self, data: memoryview) -> None:
-        """Take whole batches as a leader sent them. The last one may be cut off."""
+        """Buffer whole batches as a leader sent them. The last one may be truncated."""
         at = 0
         while len(data) - at >= HEADER_BYTES:
             base_offset, length = _PLACE.unpack_from(data, at)
@@ -157,7 +157,7 @@ class Position:
     def records(self) -> list[Record]:
         """The unpacked records, of which ``at`` have been handed out. Unpacks the next ones if none are left.
 
-        Raises what keeps the partition from being read, each time until the position is moved.
+        If an error blocks the partition, every call raises it until the next seek.
         """
         if self.error is not None:
             raise self.error
@@ -171,7 +171,7 @@ class Position:
         return self.unpacked
 
     def _unpack_more(self) -> None:
-        """Unpack the next records, or turn to the next batch."""
+        """Unpack the next records, or move to the next batch."""
         if self._chunks is None:
             batch = self._batches.popleft()
             self.buffered_bytes -= len(batch)
@@ -190,7 +190,7 @@ class Position:
         self.unpacked, self.at, self.hand = records, 0, 0
 
     def hand_out(self, max_records: int | None = None) -> list[Record]:
-        """The next records that are unpacked."""
+        """Return the next unpacked records."""
         records = self.records()
         if max_records is not None or self.at:
             records = records[self.at : None if max_records is None else self.at + max_records]

@@ -1,4 +1,4 @@
-"""Handles a consumer's records side by side, in order where that matters, and never skips one that failed."""
+"""Handles a consumer's records concurrently, in order where that matters, and never skips one that failed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from walrusmq.client.reader import Reader
 from walrusmq.client.records import Record
 
 WAITING_PER_WORKER = 16
-"""Records that wait to be handled, for each that is being handled."""
+"""How many records may be queued per worker."""
 FIRST_RETRY_S = 0.1
 LAST_RETRY_S = 10.0
 ORDERS = ("key", "partition", "none")
@@ -27,7 +27,7 @@ Lane = deque[tuple[Position, Record]]
 
 
 class Processor:
-    """Some workers that take records from lanes. A lane has one worker at a time."""
+    """A pool of workers that take records from lanes. A lane has one worker at a time."""
 
     def __init__(
         self, reader: Reader, handle: Handler, *, order: str, retries: int, dead_letters: tuple[Producer, str] | None
@@ -39,10 +39,10 @@ class Processor:
         self._dead_letters = dead_letters
         self._lanes: dict[object, Lane] = {}
         self._ready: asyncio.Queue[object] = asyncio.Queue()
-        """Lanes with a record that nobody handles yet. Bounded by the records that may wait."""
+        """Lanes that are waiting for a worker. The limit on queued records bounds this."""
 
     async def run(self, records: AsyncIterable[Record], concurrency: int) -> None:
-        """Handle these records. Raises what the handler raised last for a record that it can't handle."""
+        """Handle these records. If one fails for good, raise the handler's last exception."""
         room = asyncio.Semaphore(concurrency * (1 + WAITING_PER_WORKER))
         tasks = [asyncio.create_task(self._work(room)) for _ in range(concurrency)]
         tasks.append(asyncio.create_task(self._fill(records, room)))
@@ -95,7 +95,7 @@ class Processor:
             room.release()
 
     def _is_ours(self, position: Position) -> bool:
-        """Whether the partition hasn't gone to another member while the record waited."""
+        """Whether this member still owns the record's partition."""
         return self._reader.fetcher.positions.get(position.where) is position
 
     async def _handle_or_set_aside(self, record: Record) -> None:
@@ -107,7 +107,7 @@ class Processor:
             except Exception as error:
                 where = f"{record.topic}-{record.partition} at offset {record.offset}"
                 if attempt < self._retries:
-                    log.warning("handling %s failed, and is tried again: %r", where, error)
+                    log.warning("handling %s failed, retrying: %r", where, error)
                 elif self._dead_letters is None:
                     raise
                 else:
@@ -120,7 +120,7 @@ class Processor:
             pause_s = min(2 * pause_s, LAST_RETRY_S)
 
     async def _set_aside(self, record: Record, error: Exception) -> None:
-        """Send a record that can't be handled to the topic for dead letters, with where it comes from and why."""
+        """Send a failed record to the dead-letter topic, with its origin and the error."""
         assert self._dead_letters is not None
         producer, topic = self._dead_letters
         origin = {

@@ -1,4 +1,4 @@
-"""The producer: takes records, and tells where they have been stored."""
+"""The producer: sends records, and reports where they were stored."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     >>> sent.topic, sent.partition, sent.offset
     ('logs', 0, 0)
 
-    Records of one partition are stored in the order of the calls, and only once, whatever has to be sent again.
-    With ``acks`` 1 or 0, a broker that fails may lose records, and a retry may store some twice.
+    Records of one partition are stored in the order of the calls, and only once, even after retries. With ``acks`` 1 or
+    0, a broker that fails may lose records, and a retry may store some twice.
 
     ``linger_ms`` is how long a record may wait for others. ``batch_bytes`` and ``max_buffer_bytes`` limit a batch and
-    everything that is held. A record that can't be delivered within ``delivery_timeout_ms`` fails.
+    the whole buffer. A record that can't be delivered within ``delivery_timeout_ms`` fails.
 
-    Keys and values are bytes or text, or whatever ``key_serializer`` and ``value_serializer`` turn into that. None is
+    Keys and values are bytes or strings. ``key_serializer`` and ``value_serializer`` can convert other types. None is
     sent as a null.
     """
 
@@ -71,9 +71,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     ) -> None:
         check_positive(max_buffer_bytes=max_buffer_bytes, delivery_timeout_ms=delivery_timeout_ms)
         if not 0 < batch_bytes <= MAX_BATCH_BYTES:
-            raise ValueError(f"batch_bytes is at most {MAX_BATCH_BYTES}: larger batches would hold up the event loop")
+            raise ValueError(
+                f"batch_bytes must be at most {MAX_BATCH_BYTES}: larger batches would hold up the event loop"
+            )
         if acks not in ACKS:
-            raise ValueError(f'acks is "all", 1 or 0, not {acks!r}')
+            raise ValueError(f'acks must be "all", 1 or 0, not {acks!r}')
         self._acks = ACKS[acks]
         self._codec = codec_named(compression_type)
         self._linger_s = linger_ms / 1000
@@ -112,7 +114,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         )
 
     async def close(self) -> None:
-        """Deliver what has been accepted, then disconnect. Raises like `flush` if a record was lost."""
+        """Deliver the pending records, then disconnect. Raises like `flush` if a record was lost."""
         if self._sender is None:
             return
         try:
@@ -159,7 +161,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         timestamp_ms: int | None = None,
         headers: HeadersLike | None = None,
     ) -> Delivery:
-        """Accept a record, and wait only while the buffer is full. The delivery tells when it is stored, and where.
+        """Accept a record, and wait only while the buffer is full. The delivery reports the outcome.
 
         >>> async with Producer("localhost:9092") as producer:
         ...     deliveries = [await producer.enqueue("logs", f"line {number}") for number in range(1000)]
@@ -190,7 +192,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         return self._accept(topic, value, key, headers, partition, timestamp_ms)
 
     def _accept_bytes(self, topic: str, key: bytes | None, value: bytes) -> Delivery:
-        """Take a record that needs no checks. The second in a row for a topic without a key begins a run."""
+        """Accept a record that needs no checks. Two keyless records in a row for one topic start a run."""
         now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(key or b"") + len(value)
         delivery = self._accumulator.add(topic, None, (now_ms, key, value, NO_HEADERS), size_bytes)
         if key is None:
@@ -232,9 +234,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         timestamp_ms: int | None = None,
         headers: HeadersLike | None = None,
     ) -> Delivery:
-        """Accept a record without waiting. Raises BufferFull. The delivery tells when it is stored, and where."""
+        """Accept a record without waiting. Raises BufferFull. The delivery reports the outcome."""
         if self._accumulator.allowance_bytes <= 0 and not self._renew_allowance():
-            raise BufferFull(f"{self._accumulator.size_bytes} bytes wait to be sent: await enqueue() instead")
+            raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
         return self._accept(topic, value, key, headers, partition, timestamp_ms)
 
     def _accept(
@@ -246,13 +248,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         partition: int | None,
         timestamp_ms: int | None,
     ) -> Delivery:
-        """Check and take any record. A wrong one must fail here, or it would fail its whole batch."""
+        """Validate and accept any record. An invalid one must fail here, or it would fail its whole batch."""
         if partition is not None and (not isinstance(partition, int) or partition < 0):
             raise IndexError(f"{topic} has no partition {partition!r}")
         if timestamp_ms is None:
             timestamp_ms = floor(time() * 1000.0)
         elif not isinstance(timestamp_ms, int) or not 0 <= timestamp_ms <= MAX_TIMESTAMP_MS:
-            raise ValueError(f"timestamp_ms is a whole number of ms since 1970, not {timestamp_ms!r}")
+            raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
         raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
         raw = None if value is None else as_bytes(self._value_serializer(value) if self._value_serializer else value)
         encoded = encode_headers(headers) if headers else ()
@@ -304,6 +306,6 @@ def codec_named(name: str | None) -> Codec:
         codec = Codec[(name or "none").upper()]
     except KeyError:
         allowed = ", ".join(each.name.lower() for each in Codec)
-        raise ValueError(f"compression_type is one of {allowed}, not {name!r}") from None
+        raise ValueError(f"compression_type must be one of {allowed}, not {name!r}") from None
     compress(codec, b"")
     return codec

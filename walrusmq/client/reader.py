@@ -1,4 +1,4 @@
-"""Hands out a consumer's records, and knows which of them have been handled."""
+"""Hands out a consumer's records, and tracks which of them have been handled."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ log = logging.getLogger("walrusmq.client")
 
 
 class Reader:
-    """Stands between the fetcher and the user's loop. What the loop has got is *in hand* until it asks for more."""
+    """Sits between the fetcher and the user's loop.
+
+    Records are in progress ("in hand") until the loop asks for more.
+    """
 
     def __init__(self, cluster: Cluster, fetcher: Fetcher, first_timestamp: int) -> None:
         self.fetcher = fetcher
@@ -29,7 +32,7 @@ class Reader:
         self._handled = asyncio.Event()
 
     async def poll(self, wanted: Collection[Position] | None = None) -> Position | None:
-        """A position with unpacked records, or None after a change. What was in hand before counts as handled."""
+        """Mark the previous records as handled. Return a position with unpacked records, or None after a change."""
         fetcher, current = self.fetcher, self._in_hand
         self._holder = asyncio.current_task()
         if current is not None:
@@ -46,7 +49,7 @@ class Reader:
                 self._in_hand = position
                 position.records()
                 fetcher.look_at(position)
-                await asyncio.sleep(0)  # with much to read, nothing else would make us wait
+                await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
                 return position if position.is_readable else None
         await fetcher.change()
         return None
@@ -93,7 +96,7 @@ class Reader:
         self.handled()
 
     async def has_records_by(self, deadline: float) -> bool:
-        """Wait until `poll` has something to do, but no longer than until this time of the event loop."""
+        """Wait until `poll` has work, or until this deadline on the event loop's clock."""
         self.handled()
         limit = asyncio.timeout_at(deadline)
         try:
@@ -106,7 +109,7 @@ class Reader:
         return bool(self.fetcher.readable)
 
     def handled(self) -> None:
-        """The loop has handled everything that it got."""
+        """Mark everything that the loop has received as handled."""
         if self._in_hand is not None:
             self._in_hand.hand = 0
             self.fetcher.look_at(self._in_hand)
@@ -114,7 +117,7 @@ class Reader:
         self._handled.set()
 
     def close(self) -> None:
-        """Count what is in hand as handled, unless its task has failed, was cancelled, or is still working on it."""
+        """Mark the records in progress as handled, unless their task failed, was cancelled, or is still busy."""
         holder = self._holder
         if (
             holder is None
@@ -124,24 +127,24 @@ class Reader:
             self.handled()
 
     def notify_progress(self) -> None:
-        """A record has been handled beside others."""
+        """Signal that a concurrent handler has finished a record."""
         self._handled.set()
 
     def rewind(self) -> None:
-        """Go back to the first records that weren't handled beside others."""
+        """Seek back to the first records that the concurrent handlers didn't finish."""
         for position in self.fetcher.positions.values():
             if position.is_in_hand:
                 self.fetcher.move(position, position.finished)
 
     def finished(self) -> dict[TopicPartition, int]:
-        """The offsets behind what has been handled."""
+        """The offset after the handled records of each partition."""
         positions = self.fetcher.positions
         return {where: each.finished for where, each in positions.items() if each.finished is not None}
 
     async def begin(
         self, offsets: Mapping[TopicPartition, int | None], then: Callable[[], Awaitable[None]] | None = None
     ) -> None:
-        """Read these partitions too; without an offset, from the first timestamp. ``then`` comes before any record."""
+        """Add partitions. Those without an offset start at the first timestamp. ``then`` runs before any record."""
         unknown = {where: self._first_timestamp for where, offset in offsets.items() if offset is None}
         found = await find_offsets(self._cluster, unknown) if unknown else {}
         added = [self.fetcher.add(where, found[where] if at is None else at) for where, at in offsets.items()]
@@ -154,7 +157,7 @@ class Reader:
             self.fetcher.release(position, GROUP)
 
     async def settle(self, partitions: Collection[TopicPartition], timeout_s: float) -> None:
-        """Hand out no more records of these partitions, and wait until those in hand have been handled."""
+        """Stop returning records from these partitions, and wait for the ones in progress."""
         positions = [self.fetcher.positions[where] for where in partitions if where in self.fetcher.positions]
         for position in positions:
             self.fetcher.hold(position, GROUP)
@@ -165,10 +168,12 @@ class Reader:
                     await self._handled.wait()
         except TimeoutError:
             slow = ", ".join(str(position) for position in positions if position.is_in_hand)
-            log.warning("records of %s have been in hand for %g s; others will get them too", slow, timeout_s)
+            log.warning(
+                "records of %s have been in progress for %g s; another member will get them too", slow, timeout_s
+            )
 
     def drop(self, partitions: Collection[TopicPartition]) -> None:
-        """Forget these partitions. The loop gets no more of them, not even from a batch that it is in."""
+        """Drop these partitions. The loop gets no more of their records, even from the current batch."""
         for where in partitions:
             if where in self.fetcher.positions:
                 self.fetcher.remove(where)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, cast
 
 from walrusmq.protocol.records.batch import Headers
 
-if TYPE_CHECKING:  # Type checkers know defaults. Python itself has them since 3.13.
+if TYPE_CHECKING:  # Type checkers support defaults; Python does from 3.13.
     from typing_extensions import TypeVar
 
     K = TypeVar("K", default=bytes)
@@ -21,7 +21,7 @@ else:
     K, V, SentK, SentV = map(TypeVar, ("K", "V", "SentK", "SentV"))
 
 HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str | None]]
-"""What a producer takes as headers. Pairs may repeat a name, and keep their order."""
+"""The headers that a producer accepts. Pairs may repeat a name, and keep their order."""
 
 
 class Record(NamedTuple, Generic[K, V]):
@@ -53,12 +53,14 @@ class Record(NamedTuple, Generic[K, V]):
 
 
 def as_bytes(value: object) -> bytes | None:
-    """Text becomes UTF-8. Raises TypeError for anything else but bytes."""
+    """Encode strings as UTF-8. Raises TypeError for any other type except bytes."""
     if isinstance(value, str):
         return value.encode()
     if value is None or isinstance(value, (bytes, bytearray, memoryview)):
         return value if value is None else bytes(value)
-    raise TypeError(f"keys and values are bytes or text, not {type(value).__name__}: encode it, or use a serializer")
+    raise TypeError(
+        f"keys and values must be bytes or text, not {type(value).__name__}: encode it, or use a serializer"
+    )
 
 
 def encode_headers(headers: HeadersLike | None) -> Headers:
@@ -75,5 +77,5 @@ def encode_headers(headers: HeadersLike | None) -> Headers:
     encoded = tuple([(name, as_bytes(value)) for name, value in pairs])
     for name, _ in encoded:
         if not isinstance(name, str):
-            raise TypeError(f"the name of a header is text, not {type(name).__name__}")
+            raise TypeError(f"a header name must be a string, not {type(name).__name__}")
     return encoded

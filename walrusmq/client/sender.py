@@ -1,4 +1,4 @@
-"""What moves a producer's batches: to the leaders, again after a failure, and on to another leader."""
+"""Sends a producer's batches to their leaders, retries failures, and follows leader changes."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from walrusmq.protocol.records.compression import Codec
 
 MAX_TURN_BYTES = 512 << 10
 MAX_TURN_BATCHES = 100
-"""What is encoded in one turn of the event loop."""
+"""Limits on how much is encoded in one turn of the event loop."""
 MAX_IN_FLIGHT = 5
-"""Requests on one connection. Other partitions wait, so that their batches grow instead of flooding the broker."""
+"""Requests per connection. Other partitions wait, so that their batches grow instead of flooding the broker."""
 MAX_PARKED_S = 0.5
-"""After this time, waiting partitions are looked at again: their records may have expired."""
+"""After this time, waiting partitions are rechecked: their records may have expired."""
 ANSWER_SLACK_S = 2.0
-"""How much later than the broker's own timeout an answer may come."""
+"""How much later than the broker's own timeout a response may arrive."""
 LAST_ATTEMPT_S = 1.0
 """A request gets at least this long, even if its records are about to expire."""
 ALL = -1
@@ -52,27 +52,27 @@ IDENTITY_LOST = frozenset(
 IDENTITY = -1
 LEADERS = -2
 PARTITIONS = -3
-"""BackgroundJobs besides connecting to a node, which has the node's id."""
+"""Job keys. A job that connects to a node uses the node's id."""
 METADATA_AGE_S = 60.0
-"""So often the producer looks whether its topics have new partitions."""
+"""How often the producer checks its topics for new partitions."""
 TOPICS_AT_ONCE = 500
-"""In one request for metadata."""
+"""The most topics in one Metadata request."""
 MAX_EXPIRY_S = 3600.0
 
 log = logging.getLogger("walrusmq.client")
 
 
 class Sender:
-    """Sends what is ready whenever that changes. Callbacks do it, so a record costs no task.
+    """Sends batches as they become ready. It uses callbacks, so a record needs no task.
 
-    What a queue lacks before it can be sent is an job: the producer's identity, the leader, or a connection to it.
+    Background jobs get whatever a queue still needs: the producer's identity, the leader, or a connection to it.
     """
 
     def __init__(
         self, accumulator: Accumulator, cluster: Cluster, *, acks: int, codec: Codec, request_timeout_ms: int
     ) -> None:
         self.failure: BaseException | None = None
-        """What ended the sender. Nothing is accepted after it."""
+        """The error that stopped the sender. Nothing is accepted after it."""
         self._accumulator = accumulator
         self._cluster = cluster
         self._acks = acks
@@ -81,7 +81,7 @@ class Sender:
         self._identity: Identity | None = None if acks == ALL else ANONYMOUS
         self._loop = asyncio.get_running_loop()
         self._next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
-        """Set while it is planned to send what is ready."""
+        """Set while a send is scheduled."""
         self._is_lingering = False
         self._in_flight: Counter[Connection] = Counter()
         self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
@@ -92,7 +92,7 @@ class Sender:
         self._change = asyncio.Event()
 
     def send_soon(self, delay_s: float = 0) -> None:
-        """Send what is ready, at once or after a delay. Does nothing if that is planned already."""
+        """Send what is ready, at once or after a delay. Does nothing if a send is already scheduled."""
         if self._next_turn is None and self.failure is None:
             turn, self._is_lingering = self._safe_turn, delay_s > 0
             self._next_turn = self._loop.call_later(delay_s, turn) if delay_s else self._loop.call_soon(turn)
@@ -111,7 +111,7 @@ class Sender:
         await self._change.wait()
 
     async def stop(self, why: BaseException) -> None:
-        """Send nothing more, and fail what is left."""
+        """Stop sending, and fail the remaining records."""
         self._end(why)
         await self._jobs.stopped()
 
@@ -130,7 +130,7 @@ class Sender:
 
     def _notify(self) -> None:
         self._change.set()
-        self._change.clear()  # those that wait go on, later ones wait for the next change
+        self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
     def _turn(self) -> None:
         """Send a request to each leader, with what is ready for it."""
@@ -185,7 +185,7 @@ class Sender:
                 self.send_now()
 
     def _connection(self, queue: PartitionQueue) -> Connection | int:
-        """The connection to a queue's leader, or what is lacking."""
+        """The connection to a queue's leader, or what is missing."""
         if queue.identity is None:
             if self._identity is None:
                 return IDENTITY
@@ -258,7 +258,7 @@ class Sender:
         self._identity = Identity(response.producer_id, response.producer_epoch)
 
     async def _find_leaders(self) -> None:
-        """Ask who leads the partitions of all topics that need it, and place the records that waited for that."""
+        """Look up the missing leaders, and place the records that were waiting for them."""
         metadata, accumulator = self._cluster.metadata, self._accumulator
         wanted = set(accumulator.unplaced)
         wanted.update(each.topic for each in accumulator.ready if metadata.leader(each.topic, each.partition) is None)
@@ -278,7 +278,7 @@ class Sender:
         for queue in accumulator.ready:
             if queue.topic in wanted and metadata.leader(queue.topic, queue.partition) is None:
                 raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(queue))
-        if problem is not None and problem.is_retriable:  # any other concerns only its own topic
+        if problem is not None and problem.is_retriable:  # other errors affect only their own topic
             raise problem
 
     def _fail_unplaced(self, topic: str, error: ClientError) -> None:
@@ -334,7 +334,7 @@ class Sender:
             self.send_now()
 
     def _settle(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
-        """Finish a batch, or send it again."""
+        """Finish a batch, or retry it."""
         code, queue = result.error_code, batch.queue
         if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
             self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
@@ -358,7 +358,7 @@ class Sender:
             self._fail(batch, error)
 
     def _retry(self, batch: Batch, error: ClientError) -> None:
-        """Send a batch again, at once for the first time and later after a pause. Its queue waits for it."""
+        """Retry a batch: immediately the first time, then after a pause. Its queue waits for it."""
         if self._loop.time() >= batch.deadline:
             self._fail(batch, error)
             return
@@ -373,7 +373,7 @@ class Sender:
         self._loop.call_later(pause_s, again)
 
     def _fail(self, batch: Batch, error: ClientError) -> None:
-        """Give a batch up. To the broker, its numbers would be missing before those of later ones."""
+        """Give up on a batch. This leaves a gap in the sequence numbers that the broker sees."""
         log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
         self._reset_sequences(batch.queue)
         self._accumulator.fail(batch, error)
@@ -381,7 +381,7 @@ class Sender:
         self.send_soon()
 
     def _reset_sequences(self, queue: PartitionQueue) -> None:
-        """Begin again with 0, and with a new identity: the broker takes a number that it has had for a repetition."""
+        """Restart at sequence 0 with a new identity. The broker would treat a reused number as a duplicate."""
         if self._acks == ALL and queue.identity == self._identity:
             self._identity = None
         queue.identity = None

@@ -1,4 +1,4 @@
-"""What the clients tell a tracer. `walrusmq.opentelemetry` has one."""
+"""The clients' tracing interface. `walrusmq.opentelemetry` implements it."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ class Tracer(Protocol):
     """Follows records from a producer to the code that handles them."""
 
     def send(self, topic: str, headers: Headers, accept: Callable[[Headers], Delivery]) -> Delivery:
-        """Call ``accept`` with the headers that the record shall have, and return its result."""
+        """Call ``accept`` with the headers that the record should have, and return its result."""
         ...
 
     def receive(self, records: Sequence[Record[Any, Any]], group: str | None) -> None:
-        """A consumer hands out these records, all of one partition."""
+        """Called when a consumer returns these records, all from one partition."""
         ...
 
     def process(self, record: Record[Any, Any], group: str | None) -> AbstractContextManager[object]:
-        """Surround one call of a handler."""
+        """Wrap one call of a handler."""
         ...

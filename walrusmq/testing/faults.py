@@ -109,7 +109,7 @@ class FaultPlan:
         """A fault that closes the connection instead of responding."""
         effects = {"request": cut_off, "append": cut_off_after}
         if after not in effects:
-            raise ValueError(f"a connection is dropped after the request or the append, not after {after!r}")
+            raise ValueError(f"a connection can be dropped after the request or the append, not after {after!r}")
         text = f"drop_connection({request!r}, after={after!r})"
         return Fault(text, api_named(request).key, times, effects[after])
 

@@ -40,7 +40,7 @@ class LoopThread:
         self._is_running.wait()
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
-        """Run a coroutine in the thread. Its result comes with the future."""
+        """Run a coroutine in the thread, and return a future for its result."""
         assert self._loop is not None, "started first"
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
@@ -67,7 +67,7 @@ class LoopThread:
         self._may_go_on.set()
 
     def stop(self) -> None:
-        """Cancel what still runs, and wait until the thread has ended."""
+        """Cancel the remaining tasks, and wait until the thread has ended."""
         assert self._loop is not None, "started first"
         self._loop.call_soon_threadsafe(self._is_over.set)
         self._thread.join()

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.partition import Partition
 
 READ_BYTES = 1 << 20
-"""Read from a partition at a time."""
+"""How much is read from a partition at a time."""
 RETRY_S = 0.002
 """The retry interval while a segment's index is being built."""
 

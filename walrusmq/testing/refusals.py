@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from walrusmq.protocol.errors import ErrorCode
 
 SAME = {"partition_index": "partition"}
-"""Fields of answers that have another name in some requests."""
+"""Response fields that have a different name in some requests."""
 OFFSETS = ("base_offset", "high_watermark")
-"""-1 in an answer with an error."""
+"""Fields that are -1 in an error response."""
 NAMES = ("name", "topic", "topic_id", "index", "partition_index", "member_id", "group_instance_id")
 """The fields that a response copies from the request, to identify what failed."""
 

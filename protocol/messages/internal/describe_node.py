@@ -13,7 +13,7 @@ class DescribeNodeRequest:
 
 @struct
 class HeardNode:
-    """A node whose heartbeats the controller has had, and how long ago the last one came."""
+    """A node that has sent the controller heartbeats, and the age of the last one."""
 
     node_id: int = field(Int32, "0+")
     heard_ms_ago: int = field(Int64, "0+")

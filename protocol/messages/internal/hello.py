@@ -38,7 +38,7 @@ class HelloError(IntEnum):
 
 @message(api_key=10000, kind="request", versions="0", flexible="0+")
 class HelloRequest:
-    """The dialer presents itself, and says whom it wants to reach.
+    """The dialer identifies itself and the node that it wants to reach.
 
     ``node_id`` is -1 and ``cluster_id`` null for one that has none yet, ``expected_node_id`` -1 for anybody.
     ``start_id`` is generated at each start of the process; ``incarnation`` is 0 before the node has registered.
@@ -61,7 +61,7 @@ class HelloRequest:
 
 @message(api_key=10000, kind="response", versions="0", flexible="0+")
 class HelloResponse:
-    """The acceptor presents itself. ``needs_proof``: a HelloProof must follow before anything else.
+    """The acceptor identifies itself. ``needs_proof``: a HelloProof must follow before anything else.
 
     ``version`` is the negotiated protocol version. After an error, only the range is meaningful.
     """

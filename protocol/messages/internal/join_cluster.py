@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=10006, kind="request", versions="0", flexible="0+")
 class JoinClusterRequest:
-    """``node_id`` -1: hand one out. ``cluster_id`` null: the data folder is new.
+    """``node_id`` is -1 to request a new id. ``cluster_id`` is null if the data folder is new.
 
     ``host`` and ``port`` are the node's ``internal.listen`` as others reach it, ``version`` is WalrusMQ's,
     ``format_version`` that of its data folder, ``feature_level`` the highest that it knows. ``start_id`` distinguishes
@@ -36,7 +36,7 @@ class Member:
 
 @message(api_key=10006, kind="response", versions="0", flexible="0+")
 class JoinClusterResponse:
-    """The node's id, and whom it will hear from.
+    """The node's id, and the cluster's members.
 
     NOT_CONTROLLER: ask ``controller_id`` (-1: unknown, try later), which is among the members.
     DUPLICATE_BROKER_REGISTRATION: the id is another node's. INCONSISTENT_CLUSTER_ID: the data folder is another

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10004, kind="request", versions="0", flexible="0+")
 class NodeHeartbeatRequest:
-    """``incarnation`` is the metadata-log index of the node's registration, ``applied_index`` how far its image is."""
+    """``incarnation`` is the metadata-log index of the node's registration, ``applied_index`` that of its image."""
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")

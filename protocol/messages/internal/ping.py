@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10002, kind="request", versions="0", flexible="0+")
 class PingRequest:
-    """Asks nothing."""
+    """An empty request."""
 
 
 @message(api_key=10002, kind="response", versions="0", flexible="0+")

@@ -32,7 +32,7 @@ class RaftVoteRequest:
 
 @struct
 class RaftVoteResponse:
-    """The answer to it."""
+    """The response to a vote request."""
 
     is_pre: bool = field(Bool, "0+")
     is_granted: bool = field(Bool, "0+")
@@ -40,7 +40,7 @@ class RaftVoteResponse:
 
 @struct
 class RaftAppendRequest:
-    """Entries, or none: then it is a heartbeat."""
+    """Entries to append. Without any, it is a heartbeat."""
 
     prev_index: int = field(Int64, "0+")
     prev_term: int = field(Int64, "0+")
@@ -63,7 +63,7 @@ class RaftAppendResponse:
 
 @struct
 class RaftSnapshotPiece:
-    """Some bytes of a snapshot."""
+    """A chunk of a snapshot."""
 
     last_index: int = field(Int64, "0+")
     last_term: int = field(Int64, "0+")
@@ -76,7 +76,7 @@ class RaftSnapshotPiece:
 
 @struct
 class RaftSnapshotResponse:
-    """How far the follower has got with it."""
+    """How much of the snapshot the follower has received."""
 
     last_index: int = field(Int64, "0+")
     next_offset: int = field(Int64, "0+")
@@ -114,6 +114,6 @@ class RaftMessagesRequest:
 
 @message(api_key=10003, kind="response", versions="0", flexible="0+")
 class RaftMessagesResponse:
-    """The messages have arrived. Other messages tell the outcome."""
+    """Acknowledges receipt. The outcome comes in separate Raft messages."""
 
     error_code: int = field(Int16, "0+")

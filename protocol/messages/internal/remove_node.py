@@ -8,14 +8,14 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10008, kind="request", versions="0", flexible="0+")
 class RemoveNodeRequest:
-    """Which one."""
+    """The node to remove."""
 
     node_id: int = field(Int32, "0+")
 
 
 @message(api_key=10008, kind="response", versions="0", flexible="0+")
 class RemoveNodeResponse:
-    """Without an error its registration is gone, and its vote will be.
+    """On success, the node is unregistered, and will then lose its vote.
 
     NOT_CONTROLLER: nothing was done. REQUEST_TIMED_OUT: the log will show the outcome.
     """

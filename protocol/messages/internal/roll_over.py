@@ -20,7 +20,7 @@ class RollOverRequest:
 
 @message(api_key=10016, kind="response", versions="0", flexible="0+")
 class RollOverResponse:
-    """Without an error the next segment is open, and on the node that was wanted."""
+    """On success, the next segment is open on the requested node."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

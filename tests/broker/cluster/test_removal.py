@@ -39,7 +39,7 @@ def test_an_unregistered_learner_is_removable_while_a_voter_is_silent() -> None:
         (9, members(1, 2, 3), {1, 2, 3}, NodeNotRegistered, "there is no node 9: the cluster has 1, 2, 3"),
         (1, members(1), {1}, LastVoter, "node 1 is the only voter"),
         (1, members(1, learners=(2,)), {1}, LastVoter, "the only voter"),
-        (3, members(1, 2, 3), {1, 3}, NoMajorityLeft, r"2 node\(s\) would vote, and 1 of them can't be reached \(2\)"),
+        (3, members(1, 2, 3), {1, 3}, NoMajorityLeft, r"2 nodes would vote, and 1 of them can't be reached \(2\)"),
         (5, members(1, 2, 3, 4, 5), {1, 2, 5}, NoMajorityLeft, r"\(3, 4\)"),
     ],
     ids=["unknown", "last", "last voter", "no majority of two", "no majority of four"],
@@ -62,7 +62,7 @@ def test_two_removals_in_a_row_cannot_remove_the_last_voter() -> None:
 def test_the_error_lists_the_partitions_that_only_a_dead_node_holds() -> None:
     applied = Applied(register(1), register(2), create(1, 3, assigned=(2,)), create(2, assigned=(1,)))
     applied.apply(EndSession(node_id=2, incarnation=2))
-    with pytest.raises(NodeInUse, match=r"only copy of 3 .*topic-1-0, topic-1-1, topic-1-2\. Their records"):
+    with pytest.raises(NodeInUse, match=r"only copy of 3 .*topic-1-0, topic-1-1, topic-1-2\. The records"):
         check_removable(2, applied.image, members(1, 2, 3), {1, 3})
 
 

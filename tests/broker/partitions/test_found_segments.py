@@ -54,7 +54,7 @@ def test_segments_missing_from_the_metadata_are_recovered(
             node.image.check()
 
     asyncio.run(scenario())
-    assert "the metadata was older than the files of t-0: recorded 3 segment(s)" in caplog.text
+    assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text
 
 
 def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Path) -> None:
