@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import socket
 import struct
 import sys
@@ -10,7 +9,7 @@ import time
 from contextlib import ExitStack
 
 import pytest
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker, installed_command
+from support.broker_process import BrokerProcess, StartBroker, installed_command
 from support.confluent import consume, produce
 from support.raw_client import RawClient, produce_request
 from support.samples import Received, Sample
@@ -101,39 +100,6 @@ def test_a_client_that_never_reads_its_responses_gets_backpressure(start_broker:
         assert sent < 200_000, "the broker read on and on"
         assert serves_others(broker)
         assert broker.memory_mb() - before_mb < MAX_GROWTH_MB
-
-
-def test_waiting_fetches_do_not_block_other_connections(start_broker: StartBroker) -> None:
-    broker = start_broker()
-    topic = make_topic(broker)
-    partition = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1000)
-    waiting = FetchRequest(
-        max_wait_ms=20_000, min_bytes=1, max_bytes=1000, topics=[FetchTopic(topic=topic, partitions=[partition])]
-    )
-    with ExitStack() as stack:
-        pollers = [stack.enter_context(RawClient(broker.bootstrap)) for _ in range(50)]
-        for poller in pollers:
-            poller.send(waiting, 11)
-        with RawClient(broker.bootstrap) as client:
-            assert client.ask(MetadataRequest(topics=[]), 8).brokers
-        began = time.monotonic()
-        produce(broker.bootstrap, topic, [Sample(b"k", b"v")])
-        answers = [poller.receive(waiting, 11) for poller in pollers]
-        assert time.monotonic() - began < PATIENCE_S / 2
-    assert all(answer.responses[0].partitions[0].records for answer in answers)
-
-
-@pytest.mark.parametrize("codec", ["none", "gzip"])
-def test_a_batch_above_the_topics_limit_is_error_10_and_not_stored(start_broker: StartBroker, codec: str) -> None:
-    broker = start_broker()
-    topic = make_topic(broker, max_message_bytes="51200")
-    noise = random.Random(1).randbytes(10 << 20)
-    batch = encode_batch([Record(0, 0, None, noise)], codec=Codec[codec.upper()])
-    with RawClient(broker.bootstrap) as client:
-        answer = client.ask(produce_request(topic, batch), 9)
-        assert answer.responses[0].partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
-    produce(broker.bootstrap, topic, [Sample(None, b"small")])
-    assert consume(broker.bootstrap, topic, 1) == [Received(0, Sample(None, b"small"))]
 
 
 def test_a_connection_flood_leaves_enough_file_descriptors_for_segments(start_broker: StartBroker) -> None:

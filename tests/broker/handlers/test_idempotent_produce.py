@@ -61,6 +61,21 @@ def test_a_retry_is_stored_once_and_gets_the_original_offset(tmp_path: Path) -> 
     asyncio.run(scenario())
 
 
+def test_a_retry_is_detected_after_another_producer_has_filled_segments(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+            await create_topic(wire, "t")
+            producer, other = await new_producer(wire), await new_producer(wire)
+            assert await send(wire, producer, 0) == (0, 0)
+            for sequence in range(REMEMBERED + 1):
+                assert await send(wire, other, sequence) == (0, sequence + 1)
+                await roll(node)
+            assert await send(wire, producer, 0) == (0, 0)
+            assert len(await read_all(wire, "t")) == REMEMBERED + 2
+
+    asyncio.run(scenario())
+
+
 def test_a_flood_of_producers_on_one_connection_does_not_evict_other_producers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

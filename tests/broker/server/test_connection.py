@@ -113,7 +113,7 @@ def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_
     [
         (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(100), "TLS"),
-        (struct.pack(">i", 2_000_000_000) + b"x" * 100, "2000000000 bytes"),
+        (struct.pack(">i", 2**31 - 1) + b"x" * 100, "2147483647 bytes"),
         (struct.pack(">i", -5), "-5 bytes"),
         (struct.pack(">i", 0), "0 bytes"),
         (struct.pack(">ihhih", 10, 999, 0, 1, -1), "999"),
@@ -126,10 +126,11 @@ def test_an_invalid_frame_closes_the_connection_with_one_log_line(
 ) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+            caplog.set_level(logging.INFO, "walrusmq")
             caplog.clear()
             wire.writer.write(sent)
             assert await wire.is_closed_by_peer()
-            assert len(warnings(caplog)) == 1
+            assert len(caplog.records) == 1
             assert looks_like in warnings(caplog)[0]
             assert await is_served(node)
 
@@ -260,13 +261,14 @@ def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: str) -
 def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         chance = random.Random(11)
-        async with running_node(tmp_path) as node:
+        async with running_node(tmp_path) as node, await Wire.to(node) as healthy:
             for _ in range(200):
                 async with await Wire.to(node) as wire:
                     body = chance.randbytes(chance.randrange(8, 200))
                     wire.writer.write(struct.pack(">i", len(body)) + body)
                     wire.writer.write_eof()
                     await wire.reader.read()
+            assert (await healthy.ask(HELLO, 3)).error_code == 0
             assert await is_served(node)
         assert not any(record.exc_info for record in caplog.records)
 

@@ -129,10 +129,23 @@ def test_any_correlation_id_is_echoed(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+def test_api_versions_is_answered_in_every_version_with_a_plain_header(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+            for version in range(6):
+                wire.send(HELLO, version)
+                frame = await wire.receive_frame()
+                answer, end = codec(ApiVersionsResponse, version).decode(frame, 4)
+                assert (answer.error_code, end) == (0, len(frame))
+                assert answer.api_keys
+
+    asyncio.run(scenario())
+
+
 def test_a_too_new_api_versions_request_gets_the_supported_range_in_version_0(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            wire.writer.write(struct.pack(">ihhihb", 11, 18, 99, 7, -1, 0))
+            wire.writer.write(struct.pack(">ihhihb", 25, 18, 99, 7, -1, 0) + b"unknown fields")
             frame = await wire.receive_frame()
             answer, end = codec(ApiVersionsResponse, 0).decode(frame, 4)
             assert (frame[:4], end) == (struct.pack(">i", 7), len(frame))
