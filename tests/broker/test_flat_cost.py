@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from support.chains import no_rollover, sealed_of
 from support.counted_work import CountedFiles, Work, counted
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
 from support.reading import found_in, only_partition
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
@@ -24,6 +25,7 @@ SPREAD = 200
 NEARLY = 1.2
 """The same within 20 %."""
 NEVER_MS = "1000000000"
+CENTURY_MS = "3155760000000"
 
 
 @asynccontextmanager
@@ -140,10 +142,18 @@ def test_a_request_for_one_partition_makes_one_write_and_shares_its_sync(tmp_pat
 
 def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with counted_node(tmp_path, 100) as (_, files, wire):
+        files = CountedFiles()
+        async with (
+            running_node(
+                tmp_path, files=files, monitor_check_ms=1, log_retention_check_interval_ms=1, log_cleaner_backoff_ms=1
+            ) as node,
+            await Wire.to(node) as wire,
+        ):
+            await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
             await put(wire, 100, 100)
             before = files.calls.copy()
-            await asyncio.sleep(0.5)
+            with patch.object(node.monitor, "check_retention", wraps=node.monitor.check_retention) as checks:
+                await until(lambda: checks.call_count > 50)
             assert files.calls == before
 
     asyncio.run(scenario())

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.reading import read_all
 
 from walrusmq.broker.runtime.clock import SystemClock
 from walrusmq.broker.server.dispatcher import Dispatcher
@@ -80,8 +81,6 @@ def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: Path) 
             answer = await wire.receive(ProduceRequest(), 9)
             assert answer.responses[0].partition_responses[0].base_offset == REQUESTS
             assert appends.waiting_batches == appends.waiting_bytes == node.listener.memory.kept_bytes == 0
-            data = (await wire.ask(fetch("t", 0), 12)).responses[0].partitions[0].records
-            places = [bytes(data).find(b"%d\0" % n) for n in range(100, REQUESTS)]
-            assert places == sorted(places)
+            assert await read_all(wire, "t") == [*((n, b"%d" % n) for n in range(REQUESTS)), (REQUESTS, b"last")]
 
     asyncio.run(scenario())

@@ -20,7 +20,7 @@ from walrusmq.cli.serve import MAX_STOP_S
 
 #: A fake node whose start or stop misbehaves.
 STAND_IN = """
-import asyncio, sys, types
+import asyncio, resource, sys, types
 from walrusmq.cli import main
 
 class Node:
@@ -38,6 +38,8 @@ class Node:
 
 sys.modules["walrusmq.broker.node"] = types.ModuleType("walrusmq.broker.node")
 sys.modules["walrusmq.broker.node"].Node = Node
+# a low soft limit, like the default of macOS
+resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 sys.exit(main(["serve", *sys.argv[1:]]))
 """
 NEVER_RETURNS = "await asyncio.Event().wait()"
@@ -243,7 +245,7 @@ def test_a_failed_stop_is_reported_with_exit_code_1() -> None:
 
 
 def test_the_open_file_limit_is_raised() -> None:
-    show = "import resource; print('limits', *resource.getrlimit(resource.RLIMIT_NOFILE), flush=True)"
+    show = "print('limits', *resource.getrlimit(resource.RLIMIT_NOFILE), flush=True)"
     process = stand_in(start=show)
     soft_limit, hard_limit = wait_for_line(process, "limits").split()[1:]
     process.kill()

@@ -7,7 +7,10 @@ import gc
 import os
 import socket
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 import uvloop
@@ -136,7 +139,10 @@ def test_two_brokers_are_independent() -> None:
         assert other.records("greetings") == []
 
 
-def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@contextmanager
+def nothing_left_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Assert that the block leaks no thread, file descriptor or temporary folder."""
+
     async def belongings() -> Belongings:
         return Belongings.now()
 
@@ -145,11 +151,7 @@ def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         pass
     gc.collect()
     before = asyncio.run(belongings())
-    with Broker() as broker:
-        port = broker.port
-        with socket.create_connection(("127.0.0.1", port)):
-            produce(broker, "greetings", "hello")
-            assert len(list(tmp_path.iterdir())) == 1
+    yield
     gc.collect()
     after = asyncio.run(belongings())
     assert after.threads == before.threads
@@ -157,10 +159,31 @@ def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_broker_that_fails_to_start_is_not_running() -> None:
-    broker = Broker(no_such_setting=1)
-    with pytest.raises(SettingError, match=r"no\.such\.setting"):
-        broker.start()
+def test_it_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with nothing_left_behind(tmp_path, monkeypatch), Broker() as broker:
+        port = broker.port
+        with socket.create_connection(("127.0.0.1", port)):
+            produce(broker, "greetings", "hello")
+            assert len(list(tmp_path.iterdir())) == 1
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["start", "async with"])
+@pytest.mark.parametrize(
+    ("setting", "error", "message"),
+    [
+        ("no_such_setting", SettingError, r"no\.such\.setting"),
+        ("listen", OSError, "can't listen"),
+        ("internal_listen", OSError, "can't listen"),
+    ],
+)
+def test_a_broker_that_fails_to_start_is_not_running_and_leaves_nothing_behind(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, setting: str, error: type[Exception], message: str, is_async: bool
+) -> None:
+    with nothing_left_behind(tmp_path, monkeypatch), socket.create_server(("127.0.0.1", 0)) as taken:
+        settings: dict[str, Any] = {setting: "{}:{}".format(*taken.getsockname())}
+        broker = Broker(**settings)
+        with pytest.raises(error, match=message):
+            asyncio.run(broker.__aenter__()) if is_async else broker.start()
     with pytest.raises(RuntimeError, match="isn't running"):
         _ = broker.bootstrap_servers
 

@@ -7,6 +7,7 @@ from support.handler_fakes import FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.api_versions import api_versions
+from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
@@ -148,4 +149,8 @@ def test_a_request_for_another_cluster_or_node_gets_rebootstrap_required(
 
 
 def test_version_4_needs_no_cluster_or_node_id() -> None:
-    assert answer(api_versions, hello(), FakeNode(), 4).error_code == 0
+    """The body is spelled out, because a round trip through our codec would hide fields that version 4 lacks."""
+    body = b"\x05test\x041.0\x00"  # software name, software version, no tagged fields
+    request, end = codec(ApiVersionsRequest, 4).decode(body)
+    assert (request, end) == (hello(), len(body))
+    assert answer(api_versions, request, FakeNode(), 4).error_code == 0

@@ -231,14 +231,21 @@ def test_a_topic_deleted_during_recompression_is_reported_as_unknown(tmp_path: P
     on_a_node(tmp_path, scenario)
 
 
-def test_acks_0_batches_are_stored_before_a_later_request(tmp_path: Path) -> None:
+def test_acks_0_batches_get_backpressure_and_are_stored_before_a_later_request(
+    tmp_path: Path, gate: threading.Event
+) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         await create_topic(wire, "t", compression_type="gzip")
-        for number in range(20):
-            wire.send(produce("t", keyed(b"%d" % number), acks=0), VERSION)
+        keys = [b"%d" % number for number in range(20)]
+        wire.writer.write(b"".join(wire.frame(produce("t", keyed(key), acks=0), VERSION) for key in keys))
+        await until(lambda: node.store.appends.waiting_batches >= 5)
+        queued = node.store.appends.waiting_batches
+        gate.set()
+        assert queued == 5
         assert (await put(wire, "t", keyed(b"last"))).base_offset == 20
+        assert [record.key for batch in await stored(wire, "t") for record in batch.records] == [*keys, b"last"]
 
-    on_a_node(tmp_path, scenario)
+    on_a_node(tmp_path, scenario, max_unanswered_requests=5)
 
 
 def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threading.Event) -> None:

@@ -179,12 +179,18 @@ def test_one_append_wakes_all_waiting_fetches(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_the_largest_possible_max_wait_is_accepted(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("package", "connect"), [("handlers", Wire.to), ("gateway", Wire.through)])
+def test_the_largest_possible_max_wait_is_accepted_and_capped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, package: str, connect: Any
+) -> None:
     async def scenario() -> None:
-        async with a_node(tmp_path) as (node, writer, reader):
+        async with a_node(tmp_path, gateway_listen=0) as (node, writer, _), await connect(node) as reader:
             reader.send(fetch("t", 0, max_wait_ms=2**31 - 1), 12)
             await until(lambda: node.services.waiting_fetches)
             await put(writer)
             assert found_in(only_partition(await reader.receive(fetch("t", 0), 12)))
+            monkeypatch.setattr(f"walrusmq.broker.{package}.fetch.MAX_WAIT_MS", 10)
+            data = only_partition(await reader.ask(fetch("t", 1, max_wait_ms=2**31 - 1), 12))
+            assert (data.error_code, found_in(data)) == (0, [])
 
     asyncio.run(scenario())

@@ -13,7 +13,6 @@ from walrusmq.broker.metadata.commands import (
     NEVER_REGISTERED,
     AllocateProducerIds,
     CreatePartitions,
-    CreateTopic,
     DeleteTopic,
     EndSession,
     MoveLogStart,
@@ -538,10 +537,11 @@ def test_an_image_loaded_in_place_keeps_its_subscribers() -> None:
 
 
 def test_the_image_does_not_validate_topic_names() -> None:
+    names = ("a.b", "a_b", "é", "x" * 250)
     applied = Applied(register(1))
-    for number, name in enumerate(("a.b", "a_b", "é", "x" * 249), 1):
+    for number, name in enumerate(names, 1):
         command = create(number)
         command.name = name
         applied.apply(command)
-    assert sorted(ClusterImage.restore(applied.image.snapshot()).topics_by_name) == sorted(applied.image.topics_by_name)
-    assert isinstance(command, CreateTopic)
+    for image in (applied.image, ClusterImage.restore(applied.image.snapshot())):
+        assert set(image.topics_by_name) == set(names)

@@ -53,7 +53,7 @@ async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_clust
         ages = [samples.pop((LAG_SECONDS, "billing", "orders")) for _, samples in pages]
         assert all(age > 1_000_000 for age in ages), "the records of this test are from 2023"
         assert pages[0][1] == pages[1][1] == pages[2][1]
-        page, samples = pages[0]
+        _, samples = pages[0]
         assert samples["kafka_brokers",] == 3
         assert samples["kafka_topic_config", "retention.bytes", "orders"] == 5_000_000
         assert samples["kafka_topic_config", "retention.ms", "orders"] == nodes[0].settings.log_retention_ms
@@ -71,7 +71,6 @@ async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_clust
         assert samples["walrus_topic_entries", "open", "orders"] == 60
         assert samples["walrus_topic_segments", "sealed", "orders"] == 0
         assert {metric.name for metric in KAFKA_CATALOGUE} - {LAG_SECONDS} == {name for name, *_ in samples}
-        check_with_promtool(page)
 
 
 async def test_lag_in_seconds_is_the_age_of_the_oldest_unread_record(tmp_path: Path) -> None:
@@ -144,7 +143,7 @@ async def test_groups_beyond_the_limit_are_counted_as_left_out(tmp_path: Path, m
         assert samples["walrus_metrics_left_out", "groups"] == 3
 
 
-async def test_a_nodes_own_metrics_pass_promtool(tmp_path: Path) -> None:
+async def test_a_node_reports_all_of_its_own_metrics(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "orders", 2)
         _, _, page = await get(node, "/metrics")
@@ -155,16 +154,22 @@ async def test_a_nodes_own_metrics_pass_promtool(tmp_path: Path) -> None:
         assert values["walrus_ready"] == values["walrus_raft_leader"] == 1
         assert values["walrus_partitions_led"] == 2
         assert 0 < values["walrus_disk_free_bytes"] <= values["walrus_disk_size_bytes"]
-        check_with_promtool(page)
 
 
 async def test_names_are_escaped() -> None:
     assert escaped('a"b\\c\nd') == 'a\\"b\\\\c\\nd'
 
 
-def check_with_promtool(page: str) -> None:
-    """Assert that Prometheus' linter accepts the page, if it is installed."""
-    if shutil.which("promtool") is None:
-        return
-    done = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False)
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool")
+@pytest.mark.parametrize("path", ["/metrics", "/metrics/kafka"])
+async def test_promtool_has_no_warning(tmp_path: Path, path: str) -> None:
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("orders")
+        await put([node], "orders", b"x")
+        await admin.reset_group("billing", {TopicPartition("orders", 0): 0})
+        _, _, page = await get(node, path)
+    assert 'topic="orders"' in page
+    done = await asyncio.to_thread(
+        subprocess.run, ["promtool", "check", "metrics"], input=page, capture_output=True, text=True
+    )
     assert (done.returncode, done.stdout + done.stderr) == (0, "")

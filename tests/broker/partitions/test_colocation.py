@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node, until
@@ -18,6 +19,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.log.partition_folder import LOG
 
 SETTINGS: dict[str, Any] = {
     "log_cleaner_backoff_ms": 20,
@@ -107,7 +109,7 @@ def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog: pyte
     assert caplog.text.count("can't be compacted until") == 1
 
 
-def test_two_concurrent_moves_of_a_segment_both_succeed(tmp_path: Path) -> None:
+def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with three_nodes(tmp_path, **SETTINGS) as nodes:
             await write(nodes)
@@ -115,7 +117,10 @@ def test_two_concurrent_moves_of_a_segment_both_succeed(tmp_path: Path) -> None:
             topic = two.image.topics_by_name["t"]
             facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
             held = HeldSegment("t", topic.id, 0, facts)
-            await asyncio.gather(two._copies.move(held, 2, 1), two._copies.move(held, 2, 1))
+            with patch.object(two._copies, "_ask", wraps=two._copies._ask) as ask:
+                await asyncio.gather(two._copies.move(held, 2, 1), two._copies.move(held, 2, 1))
+            requests = [call.args[1] for call in ask.call_args_list]
+            assert sum(len(request.data) for request in requests if request.file == LOG) == facts.size_bytes
             await until(lambda: replace(facts, members=(1,)) in one.image.topics_by_name["t"].partitions[0].sealed)
             assert len(await read(one)) == 12
 

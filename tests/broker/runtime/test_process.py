@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import resource
 import subprocess
 import sys
 from pathlib import Path
@@ -30,36 +31,43 @@ raise_file_limit()
     assert output_of(code) == "True"
 
 
-def test_a_limit_that_the_system_wont_raise_is_left_as_it_is() -> None:
-    code = """
-import resource
-from walrusmq.broker.runtime.process import raise_file_limit
-def refuse(*arguments): raise ValueError("not allowed to raise maximum limit")
-soft = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-resource.setrlimit = refuse
-raise_file_limit()
-print(resource.getrlimit(resource.RLIMIT_NOFILE)[0] == soft)
-"""
-    assert output_of(code) == "True"
+@pytest.mark.parametrize(
+    ("soft", "allowed", "expected"),
+    [(256, 100_000, 65_536), (256, 20_000, 10_240), (256, 256, 256), (20_000, 20_000, 20_000)],
+)
+def test_a_refused_file_limit_falls_back_to_a_smaller_one_but_is_never_lowered(
+    monkeypatch: pytest.MonkeyPatch, soft: int, allowed: int, expected: int
+) -> None:
+    """macOS reports an unlimited hard limit, and then refuses it."""
+    limits = [soft, resource.RLIM_INFINITY]
+
+    def setrlimit(_: int, wanted: tuple[int, int]) -> None:
+        if not 0 <= wanted[0] <= allowed:
+            raise ValueError("not allowed to raise maximum limit")
+        limits[:] = wanted
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: tuple(limits))
+    monkeypatch.setattr(resource, "setrlimit", setrlimit)
+    process.raise_file_limit()
+    assert limits == [expected, resource.RLIM_INFINITY]
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="mallopt is glibc's")
-def test_a_large_freed_block_is_reused_without_new_page_faults() -> None:
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_large_freed_blocks_are_reused_without_new_page_faults() -> None:
+    """It takes several blocks at once to show this: glibc reuses a single one by default."""
     code = """
 import resource
 from walrusmq.broker.runtime.process import keep_freed_memory
 def faults():
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-    for _ in range(200):
-        bytearray(1 << 20)
+    for _ in range(20):
+        [bytearray(1 << 20) for _ in range(8)]
     return resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before
-if keep_freed_memory():
-    faults()
-    print(faults() < 1000)
-else:
-    print(True)
+assert keep_freed_memory()
+faults()
+print(faults())
 """
-    assert output_of(code) == "True"
+    assert int(output_of(code)) < 1000
 
 
 def test_full_collections_only_scan_old_objects_after_sustained_growth() -> None:
