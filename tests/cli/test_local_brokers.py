@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,20 @@ from walrusmq.cli import local_brokers
 from walrusmq.cli.bootstrap import BOOTSTRAP_VARIABLE
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.local_brokers import find, noted
+
+FIND_WHEN_READY = """
+import os, sys
+from walrusmq.cli import local_brokers, main
+
+def find_when_ready(event, arguments):
+    if event == "os.rename" and str(arguments[1]).endswith("ready.json"):
+        print(local_brokers.find(), flush=True)
+        os._exit(0)
+
+sys.addaudithook(find_when_ready)
+other_ports = ["--internal-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]
+main(["serve", "--listen", sys.argv[1], *other_ports, "--ready-file", "ready.json"])
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -80,3 +96,10 @@ def test_an_unwritable_runtime_folder_is_not_an_error(monkeypatch: pytest.Monkey
 
 def test_a_broker_ignores_the_bootstrap_variable() -> None:
     assert Settings.load({}, {BOOTSTRAP_VARIABLE: "elsewhere:9092"}).sources == {}
+
+
+def test_a_broker_is_found_as_soon_as_its_ready_file_appears(tmp_path: Path) -> None:
+    address = free_address()
+    command = [sys.executable, "-c", FIND_WHEN_READY, address]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert done.stdout.strip() == address, done.stderr

@@ -96,14 +96,14 @@ async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
 
 async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool) -> int:
     """Report that the node is ready. Then wait for a signal, or until the node gives up."""
-    try:
-        if ready_file:
-            ready_file.write(dataclasses.asdict(_readiness(node)))
-    except OSError as error:
-        return _fail_to_write(node.settings, error)
     allocator = asyncio.create_task(_manage_freed_memory())
     try:
         with noted(str(Address(*node.listen_address)), node.cluster_id):
+            try:
+                if ready_file:  # after the note, because a script may run a command as soon as this file exists
+                    ready_file.write(dataclasses.asdict(_readiness(node)))
+            except OSError as error:
+                return _fail_to_write(node.settings, error)
             _announce(node, as_json)
             collect_garbage_quickly()
             await node.has_failed.wait()
