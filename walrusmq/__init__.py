@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 __version__ = "0.1.0"
 
+_NO_WINDOWS = "WalrusMQ doesn't run on Windows: use WSL 2 or a container."
 _CLIENTS = ("Admin", "Consumer", "Producer", "Record", "TopicPartition")
 
 

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
+from walrusmq import _NO_WINDOWS
+
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Sequence
     from importlib.machinery import ModuleSpec
@@ -50,6 +52,8 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture
 def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
     """A Kafka-compatible broker, new for this test: ``walrus.bootstrap_servers``, ``walrus.records("topic")``."""
+    if sys.platform == "win32":
+        pytest.fail(_NO_WINDOWS, pytrace=False)
     mark = request.node.get_closest_marker("walrus")
     settings = mark.kwargs if mark is not None else {}
     existing = request.config.getoption("--walrus-bootstrap")
