@@ -1,5 +1,6 @@
 """Builds the site: ``python -m sphinx -W docs build/site``. The pages are plain Markdown, readable without it too."""
 
+import re
 import shutil
 
 from walrusmq import __version__
@@ -26,6 +27,13 @@ def copy_pictures(app):
     shutil.copytree(app.srcdir / "pictures", app.outdir / "pictures", dirs_exist_ok=True)
 
 
+def include_examples(app, page, source):
+    """Show an example below each link to it that has a line of its own. Code hosts can't render the directive."""
+    link = r"^\[.+\]\((\.\./examples/.+\.py)\)$"
+    source[0] = re.sub(link, r"\g<0>\n\n```{literalinclude} \1\n:language: python\n```", source[0], flags=re.MULTILINE)
+
+
 def setup(app):
+    app.connect("source-read", include_examples)
     app.connect("builder-inited", copy_pictures)
     app.connect("autodoc-skip-member", skip_plain_fields)
