@@ -1,8 +1,10 @@
-"""Every append goes through here. A batch is appended at once, or waits in its partition's queue.
+"""The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
 A batch waits while its records are unpacked, while the partition's segment is being sealed or gets its file, and while
 the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only the same
 sender's batches, so that other clients don't pay for it.
+
+Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
 """
 
 from __future__ import annotations

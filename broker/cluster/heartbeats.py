@@ -1,4 +1,7 @@
-"""Keeps this node's session alive, by sending the controller a heartbeat every 100 ms."""
+"""Keeps this node's session alive, by sending the controller a heartbeat every 100 ms.
+
+``sessions`` decides when a silent node is dead.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""One file per request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response."""
+"""One file per request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
+
+Two files serve several types: ``acls`` and ``alter_configs``. ``context`` has what a handler may use.
+"""
 
 from __future__ import annotations
 

@@ -4,8 +4,7 @@
 - ``monitor`` finds segments that are full or old, and applies retention. ``cleaner`` and ``compaction_rounds`` compact,
   once ``colocation`` has brought all segments of a partition to its leader.
 - ``rollovers`` seals the open segment and picks the node that leads the next one. ``hand_overs`` sends that node the
-  batches that waited meanwhile. ``requested_rollovers`` has the rollovers that an operator requests. ``rebalancing``
-  asks for some after nodes have joined or left.
+  batches that waited meanwhile. Operators (``requested_rollovers``) and ``rebalancing`` also start rollovers.
 - ``controlled_shutdown`` moves active partitions before a shutdown.
 - ``decommission`` and ``segment_copies`` move everything to other nodes before this one leaves the cluster.
 - ``remote_reads`` reads segments that other nodes hold. ``peer_requests`` answers such requests.

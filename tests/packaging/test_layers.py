@@ -24,7 +24,7 @@ MAY_IMPORT = {
 MODULES = {
     "cli": "config",
     "client": "errors",
-    "broker": "clock",
+    "broker": "data_folder",
     "consensus": "errors",
     "segments": "facts",
     "metrics": "catalogue",
