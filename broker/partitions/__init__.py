@@ -5,7 +5,6 @@
   once ``colocation`` has brought all segments of a partition to its leader.
 - ``rollovers`` seals the open segment and picks the node that leads the next one. ``hand_overs`` sends that node the
   batches that waited meanwhile. Operators (``requested_rollovers``) and ``rebalancing`` also start rollovers.
-- ``controlled_shutdown`` moves active partitions before a shutdown.
-- ``decommission`` and ``segment_copies`` move everything to other nodes before this one leaves the cluster.
-- ``remote_reads`` reads segments that other nodes hold. ``peer_requests`` answers such requests.
+- ``controlled_shutdown`` moves active partitions before a shutdown, ``decommission`` everything before a removal.
+- ``remote_reads`` reads other nodes' segments, ``segment_copies`` copies segments, and ``peer_requests`` answers.
 """
