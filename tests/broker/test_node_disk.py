@@ -51,6 +51,12 @@ async def fill(wire: Wire) -> int:
     raise AssertionError("the disk never filled up")
 
 
+def use_up_all_space(disk: CrashDisk, folder: Path) -> None:
+    """Leave no space at all, not even the metadata log's reserve."""
+    (folder / "metadata" / "reserve").write_bytes(b"")
+    disk.room = 0
+
+
 async def readiness(node: Node) -> tuple[bool, str]:
     """What ``/readyz`` says."""
     reader, writer = await asyncio.open_connection(*node.http_address)
@@ -107,7 +113,7 @@ def test_the_node_is_ready_again_as_soon_as_the_metadata_log_is_writable(tmp_pat
     async def scenario() -> None:
         disk = CrashDisk(tmp_path)
         async with node_on(disk, tmp_path, monitor_check_ms=10) as (node, wire):
-            disk.room = 0
+            use_up_all_space(disk, tmp_path)
             topic = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
             await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7)
             assert not (await readiness(node))[0]
@@ -128,10 +134,12 @@ def test_a_deleted_topic_makes_room_for_others(tmp_path: Path) -> None:
                 await wire.ask(produce("filler", batch_of(VALUE)), 9)
             disk.room = FULL
             count = await fill(wire)
-            disk.room = FULL  # the metadata log needs some space
+            disk.room = 0  # not even the command that deletes the topic fits
             answer = await wire.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="filler")], timeout_ms=10_000), 6)
             assert answer.responses[0].error_code == 0
-            assert await put(wire) == (0, count)
+            await until(lambda: (disk.room or 0) > 19 * len(VALUE))
+            for offset in range(count, count + 15):
+                assert await put(wire) == (0, offset)
 
     asyncio.run(scenario())
 
@@ -144,7 +152,7 @@ def test_creating_a_topic_fails_on_a_full_disk_and_works_once_there_is_space(tmp
         async with node_on(disk, tmp_path) as (node, wire):
             await create_topic(wire, "t")
             assert await put(wire) == (0, 0)
-            disk.room = 0
+            use_up_all_space(disk, tmp_path)
             answer = await wire.ask(request, 7)
             assert answer.topics[0].error_code == ErrorCode.KAFKA_STORAGE_ERROR
             is_ready, reasons = await readiness(node)

@@ -10,7 +10,7 @@ import time
 from typing import Any
 
 import pytest
-from support.journal import PATIENCE_S, Journal, fail, heal, make_log, outcomes, run, started
+from support.journal import FOLDER, PATIENCE_S, Journal, fail, heal, make_log, outcomes, run, started
 from support.lossy_disk import LossyDisk
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES
@@ -185,6 +185,7 @@ def test_a_full_disk_refuses_proposals_logs_once_and_recovers_by_itself(caplog: 
         disk = LossyDisk()
         log, journal = await started(disk)
         await log.propose(b"a")
+        disk.unlink(f"{FOLDER}/reserve")
         disk.free_space = 10
         for _ in range(3):
             (refusal,) = await outcomes([log.propose(b"refused")])

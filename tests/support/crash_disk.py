@@ -224,6 +224,7 @@ class CrashDisk(OsFiles):
     def unlink(self, path: str, /) -> None:  # type: ignore[override]
         with self._lock:
             self._enter("unlink", path)
+            self._free(Path(path))
             os.unlink(path)
             self._live.pop(path, None)
 
@@ -262,6 +263,7 @@ class CrashDisk(OsFiles):
     def remove_tree(self, path: str, /) -> None:
         with self._lock:
             self._enter("remove_tree", path)
+            self._free(*Path(path).rglob("*"))
             shutil.rmtree(path, ignore_errors=True)
             for name in [name for name in self._live if name == path or name.startswith(path + "/")]:
                 del self._live[name]
@@ -281,6 +283,10 @@ class CrashDisk(OsFiles):
                 if failing_call == call and in_path in path:
                     self._faults.remove(fault)
                     raise OSError(error, os.strerror(error), path)
+
+    def _free(self, *removed: Path) -> None:
+        if self.room is not None:
+            self.room += sum(path.stat().st_size for path in removed if path.is_file())
 
     def _wait(self, call: str) -> None:
         gate = self._gates.get(call)

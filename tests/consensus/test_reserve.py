@@ -1,0 +1,63 @@
+"""The metadata log keeps working on a full disk for as long as its reserve lasts."""
+
+from __future__ import annotations
+
+import pytest
+from support.lossy_disk import LossyDisk
+
+from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry
+from walrusmq.consensus.errors import EntriesRefused
+from walrusmq.consensus.group_storage import GroupStorage
+from walrusmq.consensus.reserve import BLOCK_BYTES, RESERVE_BYTES
+
+FOLDER = "/data/metadata"
+BLOCKS = RESERVE_BYTES // BLOCK_BYTES
+
+
+def append(storage: GroupStorage, blocks: int = 1) -> None:
+    entry = Entry(index=storage.log.last_index + 1, term=1, payload=bytes(blocks * BLOCK_BYTES - ENTRY_HEADER_BYTES))
+    storage.persist(None, None, [entry], 1)
+
+
+def on_a_full_disk() -> tuple[GroupStorage, LossyDisk]:
+    disk = LossyDisk()
+    storage = GroupStorage(FOLDER, disk)
+    storage.open()
+    append(storage)
+    disk.free_space = 0
+    return storage, disk
+
+
+def test_the_reserve_runs_out_and_is_refilled_once_there_is_space() -> None:
+    storage, disk = on_a_full_disk()
+    for _ in range(2):
+        for _ in range(BLOCKS):
+            disk.free_space = 0
+            append(storage)
+        with pytest.raises(EntriesRefused):
+            append(storage)
+        disk.free_space = None
+        append(storage)
+    disk.crash()
+    assert len(GroupStorage(FOLDER, disk).open().entries) == 2 * BLOCKS + 3
+
+
+def test_an_entry_that_cannot_fit_leaves_the_reserve_to_others() -> None:
+    storage, _ = on_a_full_disk()
+    with pytest.raises(EntriesRefused):
+        append(storage, BLOCKS + 1)
+    append(storage, BLOCKS)
+
+
+def test_more_is_released_if_another_writer_takes_the_space_first() -> None:
+    storage, disk = on_a_full_disk()
+    taken: list[int] = []
+
+    def take_space(_: str) -> None:
+        if disk.free_space and len(taken) < 3:
+            taken.append(disk.free_space)
+            disk.free_space = 0
+
+    disk.before_call = take_space
+    append(storage)
+    assert (storage.log.last_index, taken) == (2, [BLOCK_BYTES] * 3)
