@@ -14,11 +14,13 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaProducer
 from support.broker_process import BrokerProcess, StartBroker
 from support.confluent import consume, produce
-from support.raw_client import RawClient
+from support.embedded import batch_of
+from support.raw_client import RawClient, produce_request
 from support.samples import Received, Sample
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.testing import Broker
 
 RECORD = Sample(b"key", b"value")
 FIRST = [Received(0, RECORD)]
@@ -34,7 +36,8 @@ def no_complaints(caplog: pytest.LogCaptureFixture, broker: BrokerProcess) -> It
     """Check that no client library logged an error and the broker logged no warning."""
     before = len(broker.log_text())
     yield
-    assert [each.getMessage() for each in caplog.records if each.levelno >= logging.ERROR] == []
+    logged = [each for each in caplog.get_records("call") if "kafka" in each.name]
+    assert [each.getMessage() for each in logged if each.levelno >= logging.ERROR] == []
     assert "WARN" not in broker.log_text()[before:].upper()
 
 
@@ -84,9 +87,10 @@ def test_a_request_that_disallows_auto_creation_creates_nothing(broker: BrokerPr
     assert "not-there" not in topic_names(broker)
 
 
-def test_listing_all_topics_creates_nothing(broker: BrokerProcess) -> None:
-    before = topic_names(broker)
-    assert topic_names(broker) == before
+def test_listing_all_topics_creates_nothing() -> None:
+    with Broker() as empty, RawClient(empty.bootstrap_servers) as client:
+        for _ in range(2):
+            assert client.ask(MetadataRequest(topics=None, allow_auto_topic_creation=True), 12).topics == []
 
 
 @pytest.mark.parametrize("name", ["a b", "a/b", "..", "", "é", "x" * 250, "a:b", "../../x", "a\x00b"])
@@ -106,4 +110,7 @@ def test_an_auto_created_topic_is_usable_immediately(broker: BrokerProcess) -> N
 def test_with_auto_creation_off_an_unknown_topic_is_not_created(start_broker: StartBroker) -> None:
     broker = start_broker({"auto.create.topics.enable": "false"})
     assert ask_for(broker, "unknown", may_create=True) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    with RawClient(broker.bootstrap) as client:
+        answer = client.ask(produce_request("unknown", batch_of(b"x")), 9)
+    assert answer.responses[0].partition_responses[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert topic_names(broker) == set()

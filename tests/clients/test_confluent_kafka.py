@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from support.broker_process import BrokerProcess
 from support.confluent import consume, produce
 from support.samples import Sample, check_same, samples
@@ -39,11 +41,18 @@ def test_reading_may_start_at_any_offset(broker: BrokerProcess, topic: str, firs
     check_same(received, sent[first_offset:], first_offset)
 
 
-def test_records_from_two_successive_producers_are_read_in_order(broker: BrokerProcess, topic: str) -> None:
-    sent = samples(300, large=1)
-    produce(broker.bootstrap, topic, sent)
-    produce(broker.bootstrap, topic, sent)
-    check_same(consume(broker.bootstrap, topic, 600), [*sent, *sent])
+def test_a_consumer_that_waits_at_the_end_gets_new_records(broker: BrokerProcess, topic: str) -> None:
+    config = {"bootstrap.servers": broker.bootstrap, "group.id": "none", "enable.auto.commit": False}
+    with closing(Consumer({**config, "enable.partition.eof": True, "fetch.wait.max.ms": 100})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        for offset, value in enumerate((b"first", b"second")):
+            end = consumer.poll(PATIENCE_S)
+            assert end is not None
+            assert (end.error(), end.offset()) == (KafkaError._PARTITION_EOF, offset)
+            produce(broker.bootstrap, topic, [Sample(None, value)])
+            message = consumer.poll(PATIENCE_S)
+            assert message is not None
+            assert (message.offset(), message.value()) == (offset, value)
 
 
 def test_null_and_empty_keys_and_values_round_trip(broker: BrokerProcess, topic: str) -> None:

@@ -176,7 +176,7 @@ def test_the_cluster_and_its_quorum_are_described_through_every_node(admin: Admi
             ("1", "Leader"), ("2", "Follower"), ("3", "Follower"),
         ]  # fmt: skip
         assert all(int(row["Lag"]) >= 0 for row in rows)
-        assert len({admin("ClusterTool", "cluster-id")}) == 1
+        assert admin("ClusterTool", "cluster-id") == f"Cluster ID: {nodes.metadata(1).cluster_id}"
         endpoints = admin("ClusterTool", "list-endpoints")
         versions = admin("BrokerApiVersionsCommand")
         for node in nodes.nodes.values():

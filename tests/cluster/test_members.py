@@ -172,8 +172,8 @@ def test_a_node_that_cannot_join_logs_why(tmp_path: Path) -> None:
         waiting = BrokerProcess(tmp_path / "waiting", {"join": "127.0.0.1:1"})
         waiting.launch()
         eventually(lambda: "retrying (setting join): 127.0.0.1:1: Connection refused" in waiting.log_text())
-        with contextlib.suppress(AssertionError):
-            waiting.stop()
+        assert waiting.stop() == 0
+        assert "Traceback" not in waiting.log_text()
 
 
 def own_address() -> str | None:

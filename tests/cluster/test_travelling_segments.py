@@ -138,7 +138,7 @@ def test_a_partition_accepts_records_while_a_holder_is_down_and_is_complete_afte
     away = shown["segment_leaders"][str(shown["current_segment"] - 1)]
     staying = next(node_id for node_id in nodes.nodes if node_id != away)
     nodes.nodes[away].kill()
-    eventually(lambda: shown["leader_node"] in nodes.metadata(staying).brokers)
+    eventually(lambda: away not in nodes.metadata(staying).brokers)
     acknowledged |= produced(nodes, "held", 1)
     nodes.nodes[away].start()
     assert consumed(nodes.bootstrap, "held", len(acknowledged)) == acknowledged

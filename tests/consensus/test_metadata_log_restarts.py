@@ -48,9 +48,15 @@ def test_all_commands_survive_twenty_restarts_with_snapshots_and_purges(ending: 
             for number in range(40):
                 expected.append(b"%d.%d" % (start, number))
                 await log.propose(expected[-1])
-            await log.stop()
             if ending != "stop":
+                disk = disk.clone()  # the next start must not see what the clean stop writes
                 getattr(disk, ending)()
+            await log.stop()
+        log, journal = await started(disk, snapshot_every_entries=25, log_file_bytes=500)
+        assert journal.applied == expected
+        for _ in range(50):  # a crash may leave old files, which the next snapshot removes
+            await log.propose(bytes(500))
+        await log.stop()
         names = disk.listdir(FOLDER)
         assert sum(name.endswith(".snapshot") for name in names) == 2
         oldest = min(int(name.removesuffix(".log")) for name in names if name.endswith(".log"))

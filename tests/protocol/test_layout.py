@@ -20,8 +20,10 @@ def test_a_version_is_a_plain_construct_struct_of_its_fields() -> None:
 
 
 def test_a_field_is_absent_in_a_version_without_it_and_tagged_ones_come_last() -> None:
-    assert Absent not in members(TopicProduceData, 5).values() or members(ProduceRequest, 3)["acks"] is not Absent
-    assert members(FetchRequest, 4)["session_id"] is Absent
+    assert members(FetchRequest, 6)["session_id"] is Absent
+    assert members(FetchRequest, 7)["session_id"] is not Absent
+    assert members(TopicProduceData, 12)["name"] is not Absent
+    assert members(TopicProduceData, 13)["name"] is Absent
     assert list(members(FetchRequest, 12).values())[-1] is TaggedFields
     assert TaggedFields not in members(FetchRequest, 11).values()
 

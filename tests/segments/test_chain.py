@@ -159,7 +159,7 @@ def test_a_segment_below_the_log_start_expires_regardless_of_limits() -> None:
     st.integers(-1, 200),
     st.integers(0, 50),
 )
-def test_one_pass_removes_every_expired_segment(
+def test_one_pass_removes_every_expired_segment_and_no_other(
     shapes: list[tuple[int, int]], retention_ms: int, retention_bytes: int, open_size: int
 ) -> None:
     chain = segments(*shapes)
@@ -170,4 +170,8 @@ def test_one_pass_removes_every_expired_segment(
         assert not kept or left - kept[0].size_bytes < retention_bytes, "the next one couldn't go"
     if retention_ms >= 0 and kept:
         assert not 0 <= kept[0].max_timestamp < 20 - retention_ms
+    for place, facts in enumerate(chain[: len(chain) - len(kept)]):
+        is_too_old = retention_ms >= 0 and 0 <= facts.max_timestamp < 20 - retention_ms
+        is_excess = 0 <= retention_bytes <= open_size + sum(later.size_bytes for later in chain[place + 1 :])
+        assert is_too_old or is_excess
     assert gone(kept, 20, retention_ms, retention_bytes, open_size, 0) is None, "once is enough"

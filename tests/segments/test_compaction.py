@@ -78,17 +78,21 @@ def test_only_the_last_value_of_each_key_is_kept(
 
 
 @given(BATCHES, st.integers(1, 4))
-def test_a_small_key_limit_loses_no_last_value(
+def test_several_rounds_with_a_small_key_limit_keep_exactly_the_last_values(
     logs: list[list[tuple[bytes | None, bytes | None]]], max_keys: int
 ) -> None:
-    batches = batches_of(logs)
-    newest = noted(batches, NewestOffsets(max_keys))
-    kept = records_of(compact(batches, newest))
+    batches = dirty = batches_of(logs)
     before = records_of(batches)
-    assert {record.key: record for record in kept} == {record.key: record for record in before}
-    assert [record for record in kept if record.offset >= newest.end_offset] == [
-        record for record in before if record.offset >= newest.end_offset
-    ]
+    last = {record.key: record for record in before}
+    while dirty:
+        newest = noted(dirty, NewestOffsets(max_keys))
+        covered = [batch for batch in dirty if parse_header(batch).base_offset < newest.end_offset]
+        assert len(covered) == 1 or 0 < len({record.key for record in records_of(covered)}) <= max_keys
+        batches, dirty = compact(batches, newest), dirty[len(covered) :]
+        kept = records_of(batches)
+        assert {record.key: record for record in kept} == last
+        assert [record for record in kept if record.offset >= newest.end_offset] == before[newest.end_offset :]
+    assert records_of(batches) == sorted(last.values(), key=lambda record: record.offset)
 
 
 @given(BATCHES, BATCHES)

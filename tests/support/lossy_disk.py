@@ -7,6 +7,7 @@ directory changes per call. As on Linux, a failed sync loses pages and marks the
 
 from __future__ import annotations
 
+import copy
 import errno
 import os
 import random
@@ -78,6 +79,15 @@ class LossyDisk:
         self._folders: set[str] = set()
         self._next_fd = 100
         self._lock = threading.RLock()
+
+    def clone(self) -> LossyDisk:
+        """The disk as it is now, with its unsynced data. Later calls to this one don't affect the clone."""
+        with self._lock:
+            clone = LossyDisk(self.chance.getrandbits(32))
+            clone.names, clone._stable_names, clone._folders = copy.deepcopy(
+                (self.names, self._stable_names, self._folders)
+            )
+            return clone
 
     def crash(self) -> None:
         """Lose part of the unsynced data and close all descriptors. The next start finds what is left."""

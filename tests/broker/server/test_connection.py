@@ -266,8 +266,7 @@ def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptur
                 async with await Wire.to(node) as wire:
                     body = chance.randbytes(chance.randrange(8, 200))
                     wire.writer.write(struct.pack(">i", len(body)) + body)
-                    wire.writer.write_eof()
-                    await wire.reader.read()
+                    assert await wire.is_closed_by_peer()
             assert (await healthy.ask(HELLO, 3)).error_code == 0
             assert await is_served(node)
         assert not any(record.exc_info for record in caplog.records)

@@ -9,6 +9,7 @@ import socket
 from collections.abc import Coroutine
 from itertools import pairwise
 from typing import Any, NoReturn
+from unittest.mock import patch
 
 import pytest
 from support.hellos import identity
@@ -167,18 +168,21 @@ def test_pending_requests_fail_when_the_local_node_stops() -> None:
     run(story())
 
 
-def test_a_peer_that_never_says_hello_times_out_and_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_peer_that_never_says_hello_is_redialed_and_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     async def story() -> None:
         mute = RawAcceptor(Manner.MUTE)
         one = await Node(1).start()
         one.transport.set_peers({2: await mute.start()})
-        await until(lambda: "the hello took too long" in caplog.text)
+        link = one.transport._links[2][Purpose.CONTROL]
+        with patch.object(link, "_dial", wraps=link._dial) as dial:
+            await until(lambda: dial.call_count >= 3)
         assert one.events == []
         await one.stop()
         await mute.stop()
 
     run(story())
-    assert sum("no control connection to node 2" in line for line in caplog.text.splitlines()) == 1
+    timeouts = [line for line in caplog.messages if "the hello took too long" in line]
+    assert sum("no control connection to node 2" in line for line in timeouts) == 1
 
 
 @pytest.mark.parametrize("manner", [Manner.GREETS, Manner.DEAF])
