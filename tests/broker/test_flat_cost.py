@@ -130,12 +130,15 @@ def test_a_request_for_one_partition_makes_one_write_and_shares_its_sync(tmp_pat
             work = await cost_of_produce(files, wire)
             assert work.disk == {"pwrite": REQUESTS, "fdatasync": REQUESTS}
             with counted(files) as work:
-                for _ in range(REQUESTS):
-                    wire.send(produce("t", batch_of(b"x")), 9)
+                with files.sync_lock:
+                    written = files.calls["pwrite"]
+                    for _ in range(REQUESTS):
+                        wire.send(produce("t", batch_of(b"x")), 9)
+                    await until(lambda: files.calls["pwrite"] >= written + REQUESTS)
                 for _ in range(REQUESTS):
                     await wire.receive(produce("t", None), 9)
             assert work.disk["pwrite"] == REQUESTS
-            assert work.disk["fdatasync"] < REQUESTS / 4
+            assert work.disk["fdatasync"] <= 3
 
     asyncio.run(scenario())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,9 +27,15 @@ class CountedFiles(OsFiles):
 
     def __init__(self) -> None:
         self.calls: Counter[str] = Counter()
+        self.sync_lock = threading.RLock()
+        """Syncs wait while a test holds this."""
         for name in DISK_CALLS:
-            call = (lambda *_: None) if "sync" in name else getattr(OsFiles(), name)
+            call = self._sync if "sync" in name else getattr(OsFiles(), name)
             setattr(self, name, self._counted(name, call))
+
+    def _sync(self, _: object) -> None:
+        with self.sync_lock:
+            pass
 
     def _counted(self, name: str, call: Any) -> Any:
         def counted(*arguments: Any, **named: Any) -> Any:
