@@ -113,10 +113,10 @@ def rolling_restart(scale: float) -> Figure:
         nodes[0].create([NewTopic(TOPIC, PARTITIONS, 1)])
         traffic = Traffic(",".join(node.target.bootstrap for node in nodes))
         running = [threads.submit(traffic.consume) for _ in range(MEMBERS)]
-        time.sleep(2 * CALM_S)
+        time.sleep(2 * CALM_S * scale)
         running.append(threads.submit(traffic.produce))
         try:
-            _restart_each(nodes)
+            _restart_each(nodes, CALM_S * scale)
         finally:
             traffic.stop()
         for each in running:
@@ -128,12 +128,12 @@ def rolling_restart(scale: float) -> Figure:
     }
 
 
-def _restart_each(nodes: list[LocalNode]) -> None:
-    time.sleep(CALM_S)
+def _restart_each(nodes: list[LocalNode], calm_s: float) -> None:
+    time.sleep(calm_s)
     for node in nodes:
         node.stop()
         node.start()
-        time.sleep(CALM_S)
+        time.sleep(calm_s)
 
 
 def _longest_pause_s(times: dict[int, list[float]]) -> float:

@@ -1,15 +1,17 @@
-"""What all tests share: the order in which they run, no deadlines, and programs of clients in other languages."""
+"""Shared by all tests: their order, the settings of Hypothesis, and client programs in other languages."""
 
 from __future__ import annotations
 
 import compileall
+import gc
 import os
 import signal
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 from clients.compat.programs import Workshop
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 import walrusmq
 
@@ -18,8 +20,14 @@ os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
 os.environ.setdefault("TESTCONTAINERS_CONNECTION_MODE", "docker_host")
 
 os.environ.setdefault("MAVEN_OPTS", "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")  # cheaper for short runs
-settings.register_profile("without_deadline", deadline=None)
-settings.load_profile("without_deadline")  # an example that takes long on a busy machine is no fault
+# Every run tries the same examples, however busy the machine is. `--hypothesis-profile explore` tries new ones.
+settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile("repeatable", settings.get_profile("explore"), derandomize=True, database=None)
+settings.load_profile("repeatable")
+
+#: With the default of 700, the garbage collector scans the collected tests and their modules over and over.
+YOUNG_OBJECTS = 20_000
+gc.set_threshold(YOUNG_OBJECTS)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -38,11 +46,20 @@ def workshop(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRe
     return Workshop((own.parent if hasattr(request.config, "workerinput") else own) / "workshop")
 
 
+@pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run the quick tests first, so that a plain mistake shows within a minute; then those that may take longest."""
+    """Run files without slow tests first, so that a plain mistake shows at once. Then start the longest ones.
 
-    def place(item: pytest.Item) -> tuple[bool, float]:
-        limit = item.get_closest_marker("timeout")
-        return item.get_closest_marker("slow") is not None, -limit.args[0] if limit else 0
+    Whole files are sorted, because a worker runs all tests of a file in one go.
+    """
+    weights: dict[Path, float] = defaultdict(float)
+    for item in items:
+        if item.get_closest_marker("slow"):
+            timeout = item.get_closest_marker("timeout")
+            weights[item.path] = max(weights[item.path], timeout.args[0] if timeout else 1)
+    items.sort(key=lambda item: (weights[item.path] > 0, -weights[item.path]))
 
-    items.sort(key=place)
+
+def pytest_collection_finish() -> None:
+    """Exempt the collected tests from garbage collection. Scanning them would stall the nodes that a test runs."""
+    gc.freeze()

@@ -9,7 +9,7 @@ import pytest
 from benchmarks.group_storms import quiet_groups, storm
 from benchmarks.target import own_broker
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
 
 def test_small_storms_and_quiet_groups_are_measured_and_cleaned_up() -> None:

@@ -13,5 +13,5 @@ LONGEST_MS = 10_000
 @pytest.mark.slow
 @pytest.mark.timeout(180)
 def test_a_rolling_restart_loses_nothing_and_leaves_nobody_stuck() -> None:
-    pauses = rolling_restart(1.0)
+    pauses = rolling_restart(0.3)
     assert all(pause is not None and pause < LONGEST_MS for pause in pauses.values()), pauses

@@ -17,6 +17,8 @@ from support.reading import found_in, only_partition
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
 
+pytestmark = pytest.mark.slow
+
 FEW_PARTITIONS, MANY_PARTITIONS = 10, 2000
 FEW_SEGMENTS, MANY_SEGMENTS = 1, 500
 REQUESTS = 200

@@ -29,6 +29,8 @@ from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from walrusmq.protocol.records.compression import Codec
 
+pytestmark = pytest.mark.slow
+
 LONGEST_TURN_S = 0.02
 #: A tenth of the limit for a request. Even 2 µs per element is too long without a pause.
 ELEMENTS = 12_000

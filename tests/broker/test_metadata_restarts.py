@@ -22,6 +22,8 @@ from walrusmq.broker.metadata.image_check import check_image
 from walrusmq.consensus.metadata_log import SNAPSHOT_EVERY_ENTRIES
 from walrusmq.protocol.errors import KafkaError
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 60.0
 MAX_THOUSAND_TOPICS_S = 1.0
 

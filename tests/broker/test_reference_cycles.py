@@ -40,7 +40,7 @@ async def use_and_delete_a_topic(nodes: Sequence[Node]) -> None:
 def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:
     async def scenario() -> Counter[str]:
         async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
-            gc.freeze()
+            gc.collect()
             gc.set_debug(gc.DEBUG_SAVEALL)
             try:
                 await use_and_delete_a_topic(nodes)
@@ -51,6 +51,5 @@ def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) 
             finally:
                 gc.set_debug(0)
                 gc.garbage.clear()
-                gc.unfreeze()
 
     assert asyncio.run(scenario()) == {}

@@ -24,6 +24,8 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.files import OsFiles
 
+pytestmark = pytest.mark.slow
+
 STARTS = 20
 PARTITIONS = 3
 BATCHES_EACH_LIFE = 15

@@ -18,6 +18,8 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(3)
 LIVES = 2
 CLIENTS = 8

@@ -25,6 +25,8 @@ from walrusmq.cli.record_lines import json_line, shown_line
 from walrusmq.client import Record
 from walrusmq.testing import Broker
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 60
 
 Run = Callable[..., bytes]

@@ -18,6 +18,8 @@ from support.broker_process import PATIENCE_S, BrokerProcess
 from walrusmq import __version__
 from walrusmq.cli.serve import MAX_STOP_S
 
+pytestmark = pytest.mark.slow
+
 #: A fake node whose start or stop misbehaves.
 STAND_IN = """
 import asyncio, resource, sys, types

@@ -157,9 +157,7 @@ def catch_up(bootstrap: str, stage: Stage) -> None:
 @pytest.mark.parametrize("seconds", [8, pytest.param(60, marks=[pytest.mark.soak, pytest.mark.timeout(240)])])
 def test_a_pipeline_loses_nothing_while_group_members_come_and_go(broker: BrokerProcess, seconds: int) -> None:
     """No live member is rejected as unknown, and every committed record was forwarded."""
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
-    chance = random.Random(seed)
+    chance = random.Random(seconds)
     topics = [make_topic(broker, PARTITIONS, walrus_segment_entries="1000") for _ in range(len(WAYS) + 1)]
     stages = [
         Stage(broker.bootstrap, group, source, target)

@@ -10,6 +10,8 @@ from support.confluent import consume, produce
 from support.samples import check_same, samples
 from support.topics import make_topic
 
+pytestmark = pytest.mark.slow
+
 RECORDS = 300
 #:  ``walrusmq`` as it is installed without the extra ``codecs``: no snappy or zstd library can be imported.
 WITHOUT_CODECS = """

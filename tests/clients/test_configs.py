@@ -50,7 +50,8 @@ def set_one(admin: AdminClient, topic: str, name: str, value: str) -> None:
 def replace_all(admin: AdminClient, topic: str, **values: str) -> None:
     """Through AlterConfigs (33)."""
     configs = {name.replace("_", "."): value for name, value in values.items()}
-    (future,) = admin.alter_configs([ConfigResource(ResourceType.TOPIC, topic, set_config=configs)]).values()
+    with pytest.deprecated_call():
+        (future,) = admin.alter_configs([ConfigResource(ResourceType.TOPIC, topic, set_config=configs)]).values()
     future.result(TIMEOUT_S)
 
 

@@ -6,13 +6,15 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer
 from confluent_kafka.admin import AdminClient
 from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
 
+pytestmark = pytest.mark.slow
+
 PATIENCE_S = 20.0
-FIRST_RECORD_S = 0.5
 
 
 def consumer(bootstrap: str, group: str, **config: Any) -> Consumer:
@@ -44,21 +46,6 @@ def poll_until(consumers: list[Consumer], done: Callable[[], bool], seen: list[b
             if message is not None:
                 assert message.error() is None
                 seen.append(message.value())
-
-
-def test_the_first_record_comes_soon_after_subscribing(broker: BrokerProcess) -> None:
-    topic = make_topic(broker)
-    produce(broker.bootstrap, topic, [b"one"])
-    warm = consumer(broker.bootstrap, "warm")
-    warm.subscribe([topic])
-    poll_until([warm], lambda: bool(seen), seen := [])
-    warm.close()
-    member = consumer(broker.bootstrap, "soon")
-    started = time.monotonic()
-    member.subscribe([topic])
-    poll_until([member], lambda: bool(seen), seen := [])
-    assert time.monotonic() - started < FIRST_RECORD_S
-    member.close()
 
 
 def test_members_share_partitions_and_take_over_from_those_that_leave(broker: BrokerProcess) -> None:

@@ -11,6 +11,8 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from support.broker_process import BrokerProcess
 from support.samples import Received, Sample, check_same, samples
 
+pytestmark = pytest.mark.slow
+
 RECORDS = 1000
 TIMEOUT_S = 60.0
 

@@ -14,7 +14,10 @@ RECORDS = 1000
 TIMEOUT_S = 60.0
 KCAT = shutil.which("kcat")
 
-pytestmark = pytest.mark.skipif(KCAT is None, reason="needs kcat (Debian and Homebrew have it under that name)")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(KCAT is None, reason="needs kcat (Debian and Homebrew have it under that name)"),
+]
 
 
 def kcat(broker: BrokerProcess, *arguments: str, stdin: bytes = b"") -> bytes:

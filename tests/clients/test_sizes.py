@@ -11,6 +11,8 @@ from kafka import KafkaAdminClient
 from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
 from support.topics import make_topic
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 VALUE = bytes(range(256)) * 40
 BATCH_BYTES = 100_000

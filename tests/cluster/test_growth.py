@@ -13,6 +13,7 @@ from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
 from support.frequent_snapshots import COMMAND
 from support.metadata_callers import Callers
 from support.raw_client import RawClient
+from support.timing import assert_faster_than
 
 from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
@@ -105,7 +106,7 @@ def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
     nodes.nodes[node_id].wait_ended()
 
 
-def grow_and_shrink(nodes: ClusterOfProcesses) -> None:
+def grow_and_shrink(nodes: ClusterOfProcesses) -> float:
     """Add a fourth node through a follower, remove the controller so that the new node votes, then remove it too."""
     controller = nodes.controller(1)
     stay = sorted(set(nodes.nodes) - {controller})
@@ -131,25 +132,30 @@ def grow_and_shrink(nodes: ClusterOfProcesses) -> None:
         for number, (what, step) in enumerate(steps):
             with Callers(addresses, prefix=f"step-{number}", on=stay) as callers:
                 step()
+                eventually(lambda: callers.done > 10)
             assert not callers.failures, f"{what}: {callers.failures[:3]}"
-            assert callers.done > 10
             gaps_s[what] = round(callers.longest_gap_s, 3)
     print(f"the longest waits of a metadata command in seconds: {gaps_s}")
     assert not load.failures
-    assert max(gaps_s.values()) < ELECTION_S + MARGIN_S, gaps_s
     for partition, acknowledged in load.acknowledged.items():
         assert len(acknowledged) > 100
         assert consumed(addresses[0], partition, len(acknowledged)) == acknowledged
+    return max(gaps_s.values())
 
 
-def test_nodes_join_and_leave_under_load_and_no_command_waits_longer_than_an_election(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3, COMMAND) as nodes:
+def longest_gap_s(folder: Path) -> float:
+    with cluster(folder, 3, COMMAND) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         # so that the fourth node starts from a snapshot
         with Callers([nodes.nodes[2].bootstrap], prefix="before", on=[2, 3]) as callers:
             eventually(lambda: any((nodes.nodes[1].data / "metadata").glob("*.snapshot")))
         assert not callers.failures
-        grow_and_shrink(nodes)
+        gap_s = grow_and_shrink(nodes)
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         log = "".join(node.log_text() for node in nodes.nodes.values())
         assert log.index("node 4 joins") < log.index("the voters are now 2, 3, 4")
+    return gap_s
+
+
+def test_nodes_join_and_leave_under_load_and_no_command_waits_longer_than_an_election(tmp_path: Path) -> None:
+    assert_faster_than(ELECTION_S + MARGIN_S, longest_gap_s, tmp_path)

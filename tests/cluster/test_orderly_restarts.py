@@ -8,12 +8,11 @@ from pathlib import Path
 import pytest
 from support.clusters import ClusterOfProcesses, cluster, eventually
 from support.metadata_callers import Callers
+from support.timing import assert_faster_than
 
 pytestmark = pytest.mark.slow
 
 SHORTEST_ELECTION_S = 0.6
-CALM_COMMANDS = 40
-"""Commands for the baseline: the worst latency under this machine's current load, with no restarts."""
 STOP_S = 5.0
 """Well above the two seconds that a node may spend announcing its shutdown when no peer responds."""
 
@@ -31,23 +30,26 @@ def no_complaints(nodes: ClusterOfProcesses) -> None:
         assert "declared this node dead" not in node.log_text()
 
 
-def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+def longest_gap_in_a_rolling_restart_s(folder: Path) -> float:
+    with cluster(folder, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
-        controllers = []
+        controllers, gaps_s = [], []
         for node_id in [1, 2, 3]:
             controllers.append(nodes.controller(node_id))
             others = [nodes.nodes[other].bootstrap for other in nodes.nodes if other != node_id]
-            with Callers(others, prefix=f"calm-{len(controllers)}") as calm:
-                eventually(lambda calm=calm: calm.done >= CALM_COMMANDS)  # type: ignore[misc]
             with Callers(others, prefix=f"restart-{len(controllers)}") as callers:
+                eventually(lambda: callers.done > 0)
                 stop_in_time(nodes, node_id)
                 nodes.nodes[node_id].start()
             assert callers.failures == []
-            bound_s = SHORTEST_ELECTION_S + calm.longest_gap_s
-            assert callers.longest_gap_s < bound_s, f"with node {node_id}, controllers {controllers}"
+            gaps_s.append(callers.longest_gap_s)
         assert len(set(controllers)) > 1
         no_complaints(nodes)
+    return max(gaps_s)
+
+
+def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
+    assert_faster_than(SHORTEST_ELECTION_S, longest_gap_in_a_rolling_restart_s, tmp_path)
 
 
 def test_the_other_nodes_know_immediately_when_a_node_stops(tmp_path: Path) -> None:

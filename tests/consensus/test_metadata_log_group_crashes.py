@@ -15,6 +15,8 @@ from walrusmq.consensus import metadata_log
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError
 
+pytestmark = pytest.mark.slow
+
 ACTS = 60
 SYNC_S = 0.003
 

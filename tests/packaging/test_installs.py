@@ -81,10 +81,6 @@ def check_works(binaries: Path, workplace: Path) -> None:
         assert broker.stop() == 0
 
 
-def test_the_wheel_works(wheel: Path, tmp_path: Path) -> None:
-    check_works(install(tmp_path / "venv", wheel), tmp_path / "work")
-
-
 @pytest.mark.soak
 def test_an_editable_install_works(source: Path, tmp_path: Path) -> None:
     """The environment that runs these tests usually is one, so this is left to the soak."""

@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from simulation.deliberate_faults import AcknowledgesBeforeSync
 from simulation.seeds import replay_command, run_seed
 from simulation.world import Build, World
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 SEEDS = (1, 2, 3)

@@ -8,6 +8,8 @@ from support.broker_process import free_address
 
 from walrusmq.testing import Cluster
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 30.0
 PARTITIONS = 3
 

@@ -16,6 +16,8 @@ from kafka import KafkaProducer
 
 from walrusmq.testing import Broker
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 20.0
 
 

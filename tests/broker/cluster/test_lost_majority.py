@@ -17,6 +17,8 @@ from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import decode_batches
 
+pytestmark = pytest.mark.slow
+
 EVERYBODY = (1, 2, 3, 4, 5)
 
 

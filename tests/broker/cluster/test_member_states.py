@@ -14,6 +14,8 @@ from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersResponse
 
+pytestmark = pytest.mark.slow
+
 
 def known(view: DescribeMembersResponse) -> dict[int, bool]:
     return {member.node_id: member.log_end != UNKNOWN for member in view.members}

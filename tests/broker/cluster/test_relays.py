@@ -16,6 +16,8 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal import RELAY_KEY, Purpose
 from walrusmq.protocol.messages.internal.relay import RelayRequest
 
+pytestmark = pytest.mark.slow
+
 
 def cut(one: Node, other: Node) -> None:
     """Cut the link between two nodes."""

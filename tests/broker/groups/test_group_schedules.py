@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, MultipleResults, RuleBasedStateMachine, initialize, invariant, multiple, rule
@@ -9,6 +10,8 @@ from support.group_client import REBALANCE_MS, SESSION_MS, GroupClient, Phase
 from support.group_world import GroupWorld
 
 from walrusmq.broker.groups.members import GroupLimits, GroupState
+
+pytestmark = pytest.mark.slow
 
 INSTANCES = st.sampled_from(["i-1", "i-2", "i-3"])
 VERSIONS = st.sampled_from([3, 5, 9])

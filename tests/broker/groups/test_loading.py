@@ -31,6 +31,8 @@ from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest
 
+pytestmark = pytest.mark.slow
+
 GROUPS = 300
 OFFSETS_PER_GROUP = 100
 #: The minimum number of requests that another client completes during the load.

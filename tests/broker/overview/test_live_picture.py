@@ -9,7 +9,7 @@ from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import watching
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 
 async def test_any_node_shows_the_end_offsets_of_all_partitions(tmp_path: Path) -> None:

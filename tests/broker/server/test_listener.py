@@ -166,7 +166,12 @@ def test_the_time_that_a_client_waits_for_an_answer_does_not_count_as_idle(tmp_p
 
 
 @pytest.mark.parametrize("resets", [False, True])
-def test_a_disconnect_during_a_long_poll_is_noticed(tmp_path: Path, resets: bool) -> None:
+def test_a_disconnect_during_a_long_poll_is_noticed(
+    tmp_path: Path, resets: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "HANG_UP_AFTER_S", 0.1)
+    monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.05)
+
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as waiting:
             await create_topic(waiting, "t")

@@ -61,7 +61,7 @@ class Client:
 TOOLS = {
     "connect": ("java", "mvn"),
     "go": ("go",),
-    "java": ("java", "javac", "mvn"),
+    "java": ("java", "javac", "jar", "mvn"),
     "node": ("node", "npm"),
     "tools": ("java", "javac", "mvn"),
 }

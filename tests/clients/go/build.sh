@@ -3,5 +3,6 @@
 set -eu
 cd "$(dirname "$0")"
 go mod download >&2 || exit 3
-go build -buildvcs=false -o "$1/franz-go" ./franz
-go build -buildvcs=false -o "$1/sarama" ./sarama
+# Skipping optimization and debug information saves a third of the first build.
+CGO_ENABLED=0 GOGC=400 go build -buildvcs=false -trimpath -gcflags='all=-N -l -dwarf=false' -ldflags=-w -o "$1/" ./franz ./sarama
+mv "$1/franz" "$1/franz-go"

@@ -7,8 +7,9 @@ cd "$(dirname "$0")"
 build() {
     series=$1 home=$3/java-$1.d
     mvn -q -B -Dkafka.version="$2" -DincludeScope=runtime -DoutputDirectory="$home/libs" dependency:copy-dependencies >&2 || exit 3
-    javac -cp "$home/libs/*" -d "$home/classes" src/*.java "src/$series"/*.java
-    printf '#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "%s/classes:%s/libs/*" Compat "$@"\n' "$home" "$home" >"$3/java-$series"
+    javac -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -cp "$home/libs/*" -d "$home/classes" src/*.java "src/$series"/*.java
+    jar cf "$home/libs/compat.jar" -C "$home/classes" .
+    printf '#!/bin/sh\nexec "%s/run.sh" "%s" "$@"\n' "$PWD" "$home" >"$3/java-$series"
     chmod +x "$3/java-$series"
 }
 

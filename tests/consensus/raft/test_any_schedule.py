@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.raft_world import World
 
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted
 from walrusmq.consensus.raft.types import Role
+
+pytestmark = pytest.mark.slow
 
 NODES = (1, 2, 3)
 RECOVERY_MS = 10_000

@@ -125,7 +125,7 @@ def damage(path: Path, least: int, data: st.DataObject) -> None:
             path.unlink()
 
 
-@settings(max_examples=120, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.integers(0, 20), st.integers(0, 8), st.data())
 def test_damage_beyond_the_durable_data_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, durable: int, behind: int, data: st.DataObject
@@ -145,7 +145,7 @@ def test_damage_beyond_the_durable_data_loses_nothing(
     check()
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.integers(1, 20), st.data())
 def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, entries: int, data: st.DataObject
