@@ -6,7 +6,7 @@ import asyncio
 import logging
 from typing import Any
 
-from walrusmq.broker.cluster.sessions import Dead, Refusal, SessionWatch
+from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation

@@ -1,6 +1,6 @@
 """Keeps this node's session alive, by sending the controller a heartbeat every 100 ms.
 
-``sessions`` decides when a silent node is dead.
+``liveness`` decides when a silent node is dead.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from collections.abc import Callable, Coroutine
 from math import inf
 from typing import Any
 
+from walrusmq.broker.cluster.liveness import Heartbeat
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.cluster.sessions import Heartbeat
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 import walrusmq
-from walrusmq.broker.cluster.sessions import NodeSession
+from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import CommandListener, EndSession, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved

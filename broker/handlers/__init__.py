@@ -1,6 +1,6 @@
 """One file per request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
 
-Two files serve several types: ``acls`` and ``alter_configs``. ``context`` has what a handler may use.
+``context`` has what a handler may use.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ HANDLER_MODULES: dict[int, str] = {
     21: f"{__name__}.delete_records",
     22: f"{__name__}.init_producer_id",
     23: f"{__name__}.offset_for_leader_epoch",
-    29: f"{__name__}.acls",
-    30: f"{__name__}.acls",
-    31: f"{__name__}.acls",
+    29: f"{__name__}.describe_acls",
+    30: f"{__name__}.create_acls",
+    31: f"{__name__}.delete_acls",
     32: f"{__name__}.describe_configs",
     33: f"{__name__}.alter_configs",
     35: f"{__name__}.describe_log_dirs",
     37: f"{__name__}.create_partitions",
     42: f"{__name__}.delete_groups",
-    44: f"{__name__}.alter_configs",
+    44: f"{__name__}.incremental_alter_configs",
     45: f"{__name__}.alter_partition_reassignments",
     46: f"{__name__}.list_partition_reassignments",
     47: f"{__name__}.offset_delete",

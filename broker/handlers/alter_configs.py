@@ -1,4 +1,4 @@
-"""AlterConfigs and IncrementalAlterConfigs: change configs of topics and nodes (KIP-133, KIP-339, KIP-226)."""
+"""AlterConfigs: replace the configs of topics and nodes (KIP-133, KIP-226)."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPl
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
-from walrusmq.protocol.messages import alter_configs as whole
-from walrusmq.protocol.messages import incremental_alter_configs as single
+from walrusmq.protocol.messages.alter_configs import (
+    AlterConfigsRequest,
+    AlterConfigsResourceResponse,
+    AlterConfigsResponse,
+)
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -22,32 +25,8 @@ if TYPE_CHECKING:
 PROPOSAL_TIMEOUT_MS = 30_000
 
 
-@handles(single.IncrementalAlterConfigsRequest)
-async def incremental_alter_configs(
-    request: single.IncrementalAlterConfigsRequest, context: Context
-) -> single.IncrementalAlterConfigsResponse:
-    """Apply individual changes. Each resource succeeds or fails as a whole, independently of the others."""
-    alterations = [
-        Alteration(
-            resource.resource_type,
-            resource.resource_name,
-            [
-                Change(config.name, config.config_operation, config.value)
-                async for config in context.turns.each(resource.configs)
-            ],
-        )
-        async for resource in context.turns.each(request.resources)
-    ]
-    return single.IncrementalAlterConfigsResponse(
-        responses=[
-            single.AlterConfigsResourceResponse(**answer)
-            async for answer in _answers(alterations, request.validate_only, context)
-        ]
-    )
-
-
-@handles(whole.AlterConfigsRequest)
-async def alter_configs(request: whole.AlterConfigsRequest, context: Context) -> whole.AlterConfigsResponse:
+@handles(AlterConfigsRequest)
+async def alter_configs(request: AlterConfigsRequest, context: Context) -> AlterConfigsResponse:
     """Replace each resource's configs with the given ones."""
     alterations = [
         Alteration(
@@ -58,18 +37,18 @@ async def alter_configs(request: whole.AlterConfigsRequest, context: Context) ->
         )
         async for resource in context.turns.each(request.resources)
     ]
-    return whole.AlterConfigsResponse(
+    return AlterConfigsResponse(
         responses=[
-            whole.AlterConfigsResourceResponse(**answer)
-            async for answer in _answers(alterations, request.validate_only, context)
+            AlterConfigsResourceResponse(**answer)
+            async for answer in alter_resources(alterations, request.validate_only, context)
         ]
     )
 
 
-async def _answers(
+async def alter_resources(
     alterations: Sequence[Alteration], validate_only: bool, context: Context
 ) -> AsyncIterator[dict[str, Any]]:
-    """The per-resource response fields that both requests share."""
+    """Alter each resource, and yield the fields of its response. IncrementalAlterConfigs uses this too."""
     outcomes = await _alter(alterations, validate_only, context)
     async for alteration, error in context.turns.each(zip(alterations, outcomes, strict=True)):
         yield {

@@ -23,6 +23,7 @@ from walrusmq.broker.settings.sources import (
     in_our_terms,
     named,
     origin_in_words,
+    read_settings_file,
     unknown_setting,
 )
 from walrusmq.broker.settings.value_types import (
@@ -461,8 +462,6 @@ class Settings:
         environ = environ or {}
         settings = cls(file=file or environ.get(CONFIG_VARIABLE))
         if settings.file:
-            from walrusmq.broker.settings.sources import read_settings_file
-
             settings._take(read_settings_file(settings.file), Source.FILE)
         settings._take(named(environ, SETTINGS), Source.ENVIRONMENT)
         settings._take(_as_texts(given or {}), Source.FLAG)

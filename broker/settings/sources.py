@@ -1,4 +1,4 @@
-"""Where settings come from: flags, environment variables and a TOML file, with the spelling of each."""
+"""What a setting is, and where its value comes from: a flag, an environment variable or a TOML file."""
 
 from __future__ import annotations
 
@@ -54,6 +54,16 @@ class Source(Enum):
     FLAG = "flag"
     ALL_NODES = "set for all nodes at run time"
     THIS_NODE = "set for this node at run time"
+
+
+class TopicConfig(NamedTuple):
+    """A topic setting. If the topic doesn't set it, the node's ``node_config`` applies or, without one, ``default``."""
+
+    name: str
+    type: ValueType
+    node_config: str | None
+    documentation: str
+    default: str | None = None
 
 
 class Setting(NamedTuple):

@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synonym, node_synonyms
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings
+from walrusmq.broker.settings.sources import TopicConfig
 from walrusmq.broker.settings.value_types import (
     CODECS,
     COMPRESSION_TYPE,
@@ -18,7 +19,6 @@ from walrusmq.broker.settings.value_types import (
     Choice,
     Decimal,
     Integer,
-    ValueType,
     WordList,
     invalid_value,
     missing_codec,
@@ -28,16 +28,6 @@ from walrusmq.segments.log_config import Compaction, Durability, LogConfig, Time
 
 #: ``flush.messages`` at this value means: sync before each acknowledgement.
 SYNC_EACH_BATCH = 1
-
-
-class TopicConfig(NamedTuple):
-    """A topic setting. If the topic doesn't set it, the node's ``node_config`` applies or, without one, ``default``."""
-
-    name: str
-    type: ValueType
-    node_config: str | None
-    documentation: str
-    default: str | None = None
 
 
 TOPIC_CONFIGS: dict[str, TopicConfig] = {

@@ -9,8 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from walrusmq.broker.settings.sources import Setting
-from walrusmq.broker.settings.topic_configs import TopicConfig
+from walrusmq.broker.settings.sources import Setting, TopicConfig
 from walrusmq.broker.settings.value_types import (
     MAX_INT32,
     MAX_INT64,

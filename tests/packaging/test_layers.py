@@ -5,9 +5,14 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
+
+from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.protocol.messages.__init__ import API_BY_KEY
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")
@@ -72,3 +77,16 @@ def test_a_folder_without_a_place_in_the_layers_is_caught(tree: Path) -> None:
     done = lint(tree)
     assert done.returncode == 1
     assert "extra" in done.stdout
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    """Imports inside functions count. Those that only annotations need don't."""
+    graph = grimp.build_graph("walrusmq", exclude_type_checking_imports=True, cache_dir=None)
+    inside = [module for package in FOLDERS[1:] for module in graph.find_descendants(f"walrusmq.{package}")]
+    assert "walrusmq.broker.node" in inside
+    TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in inside}).prepare()
+
+
+def test_each_request_type_has_a_file_under_its_own_name() -> None:
+    for key, module in HANDLER_MODULES.items():
+        assert module.rpartition(".")[2].replace("_", "") == API_BY_KEY[key].name.lower()

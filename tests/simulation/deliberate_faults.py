@@ -10,7 +10,7 @@ from simulation.events import US_PER_MS
 from simulation.raft_member import RaftMember
 from simulation.session_member import LEASE_S, MARGIN_S, SessionMember
 
-from walrusmq.broker.cluster.sessions import SessionWatch
+from walrusmq.broker.cluster.liveness import SessionWatch
 from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.configuration import Change, Configuration
 from walrusmq.consensus.raft.leadership import Leadership

@@ -13,7 +13,7 @@ from simulation.image import END, REGISTER, Command, Image
 from simulation.node import SimulatedNode
 from simulation.raft_member import RaftMember, Refused
 
-from walrusmq.broker.cluster.sessions import Dead, Heartbeat, NodeSession, SessionWatch
+from walrusmq.broker.cluster.liveness import Dead, Heartbeat, NodeSession, SessionWatch
 from walrusmq.consensus.raft.types import NOBODY
 
 CHANNEL = "sessions"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_in
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, command, count, json_option, show_result
 from walrusmq.cli.record_lines import json_line, shown_line
@@ -16,7 +17,6 @@ from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.segments.log.inspection import Batch, Damage, Inspection, logs_in
 
 EXAMPLES = """
     walrusmq dump walrus-data               # check all segments, and show their topics

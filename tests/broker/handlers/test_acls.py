@@ -10,7 +10,9 @@ import pytest
 from support.embedded import Wire, running_node
 from support.handler_fakes import FakeNode, answer
 
-from walrusmq.broker.handlers.acls import create_acls, delete_acls, describe_acls
+from walrusmq.broker.handlers.create_acls import create_acls
+from walrusmq.broker.handlers.delete_acls import delete_acls
+from walrusmq.broker.handlers.describe_acls import describe_acls
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_acls import AclCreation, CreateAclsRequest
 from walrusmq.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest

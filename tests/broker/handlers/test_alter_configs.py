@@ -13,6 +13,7 @@ from support.handler_fakes import FakeContext, FakeNode
 from support.reading import only_partition
 
 from walrusmq.broker.handlers import alter_configs
+from walrusmq.broker.handlers.incremental_alter_configs import incremental_alter_configs
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.metadata.config_changes import Operation
 from walrusmq.broker.settings import SETTINGS, Settings
@@ -231,10 +232,10 @@ def test_a_timed_out_change_is_applied_before_the_next_one(
             return single.IncrementalAlterConfigsRequest(resources=[resource])
 
         context: Any = FakeContext(node, 1)
-        late = await alter_configs.incremental_alter_configs(append("compact"), context)
+        late = await incremental_alter_configs(append("compact"), context)
         assert late.responses[0].error_code == ErrorCode.REQUEST_TIMED_OUT
         monkeypatch.setattr(alter_configs, "PROPOSAL_TIMEOUT_MS", 30_000)
-        following = asyncio.ensure_future(alter_configs.incremental_alter_configs(append("delete"), context))
+        following = asyncio.ensure_future(incremental_alter_configs(append("delete"), context))
         for _ in range(10):
             await asyncio.sleep(0)
         assert len(node.proposed) == 1, "the second isn't planned yet"

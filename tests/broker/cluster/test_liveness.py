@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.broker.cluster.sessions import MAX_WAITING, NEVER_S, Dead, NodeSession, Refusal, SessionWatch
+from walrusmq.broker.cluster.liveness import MAX_WAITING, NEVER_S, Dead, NodeSession, Refusal, SessionWatch
 
 LEASE_S = 3.0
 MARGIN_S = 0.5

@@ -1,0 +1,37 @@
+"""IncrementalAlterConfigs: change single configs of topics and nodes (KIP-339)."""
+
+from __future__ import annotations
+
+from walrusmq.broker.handlers.alter_configs import alter_resources
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.metadata.config_changes import Alteration, Change
+from walrusmq.broker.server.handling import handles
+from walrusmq.protocol.messages.incremental_alter_configs import (
+    AlterConfigsResourceResponse,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+)
+
+
+@handles(IncrementalAlterConfigsRequest)
+async def incremental_alter_configs(
+    request: IncrementalAlterConfigsRequest, context: Context
+) -> IncrementalAlterConfigsResponse:
+    """Apply individual changes. Each resource succeeds or fails as a whole, independently of the others."""
+    alterations = [
+        Alteration(
+            resource.resource_type,
+            resource.resource_name,
+            [
+                Change(config.name, config.config_operation, config.value)
+                async for config in context.turns.each(resource.configs)
+            ],
+        )
+        async for resource in context.turns.each(request.resources)
+    ]
+    return IncrementalAlterConfigsResponse(
+        responses=[
+            AlterConfigsResourceResponse(**answer)
+            async for answer in alter_resources(alterations, request.validate_only, context)
+        ]
+    )
