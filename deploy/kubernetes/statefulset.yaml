@@ -94,7 +94,7 @@ spec:
             preStop:
               exec:
                 # Node ids are never reused, so they can't be the pods' numbers. The cluster assigns them.
-                # A drain fails if another node is slow to answer, so retry it.
+                # A drain fails if it loses its connection, so retry it.
                 command:
                   - timeout
                   - "50"

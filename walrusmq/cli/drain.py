@@ -35,40 +35,62 @@ BROKER = 4
 SET, DELETE = 0, 1
 SETTING = "node.draining"
 OFFSETS_TOPIC = "__consumer_offsets"
-OFFSETS_TIMEOUT_S = 120
+RETRY_S = 1.0
 POLL_S = 0.1
 
 Partition = tuple[str, int]
 """A topic and a partition number."""
 
 
-async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, as_json: bool) -> None:
-    """Drain a node, or cancel the drain. Raises Failed if a partition can't move."""
+async def drain(node_id: int, admin: Admin, *, is_cancelled: bool, timeout_s: int, as_json: bool) -> None:
+    """Drain a node, or cancel the drain. Raises Failed if it isn't done in time."""
     await _set_draining(node_id, admin, is_draining=not is_cancelled)
     result = {"node_id": node_id, "draining": not is_cancelled}
     if is_cancelled:
         show_result(as_json, result, f"node {node_id} leads new partitions again")
         return
-    while leaving := await _led_by(node_id, admin):
-        click.echo(f"node {node_id} is handing over {count(len(leaving), 'partition')}", err=as_json)
-        for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
-            async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
-                raise Failed(f"{topic}/{refused.partition_index} is still there: {refused.error_message}")
-    await _wait_for_offsets(node_id, admin)
+    waits_for = "the cluster hasn't answered"
+    try:
+        async with asyncio.timeout(timeout_s) as limit:
+            async for problem in _hand_over(node_id, admin, as_json=as_json):
+                waits_for = problem
+            waits_for = "it is still copying committed offsets to the others"
+            await _wait_for_offsets(node_id, admin)
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise Failed(f"node {node_id} didn't drain in time: {waits_for}. Drain it again, or use --cancel") from None
     show_result(
         as_json, result, f"node {node_id} leads nothing: it can stop. It leads partitions again after a restart."
     )
 
 
+async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncIterator[str]:
+    """Move partitions until the node leads none, and yield each reason for a delay. Raises Failed."""
+    shown = 0
+    while leaving := await _led_by(node_id, admin):
+        if len(leaving) != shown:
+            shown = len(leaving)
+            click.echo(f"node {node_id} is handing over {count(shown, 'partition')}", err=as_json)
+            yield "it still leads partitions"
+        was_refused = False
+        for topic, partitions in groupby(sorted(leaving), key=itemgetter(0)):
+            async for refused in refused_rollovers(admin, topic, [index for _, index in partitions]):
+                was_refused = True
+                yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
+        if was_refused:
+            await asyncio.sleep(RETRY_S)
+            await _set_draining(node_id, admin, is_draining=True)  # it may have died or restarted
+
+
 async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
-    """Wait until the node has sent its committed offsets to the groups' new coordinators. Raises Failed."""
-    for _ in range(int(OFFSETS_TIMEOUT_S / POLL_S)):
+    """Wait until the node has sent its committed offsets to the groups' new coordinators."""
+    while True:
         request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=OFFSETS_TOPIC)], include_segments=True)
         partitions = [each async for topic in _pages(request, admin) for each in topic.partitions]
         if not any(node_id in segment.members for each in partitions for segment in each.segments):
             return
         await asyncio.sleep(POLL_S)
-    raise Failed(f"node {node_id} is still copying committed offsets to the others: check its log, then drain it again")
 
 
 async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:

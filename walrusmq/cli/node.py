@@ -66,9 +66,17 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
 @node.command("drain")
 @node_id
 @click.option("--cancel", is_flag=True, help="Let the node lead new partitions again.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1, 86_400),
+    default=300,
+    metavar="SECONDS",
+    help="When to give up. Default: 300.",
+)
 @json_option
 @bootstrap_option
-async def drain(node_id: int, cancel: bool, as_json: bool, bootstrap: str) -> None:
+async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, bootstrap: str) -> None:
     """Move a node's partitions to other nodes.
 
     The node gets no new partitions until it restarts, so that it can stop for maintenance. Records that it holds stay
@@ -78,7 +86,7 @@ async def drain(node_id: int, cancel: bool, as_json: bool, bootstrap: str) -> No
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
-        await drain(node_id, admin, is_cancelled=cancel, as_json=as_json)
+        await drain(node_id, admin, is_cancelled=cancel, timeout_s=timeout_s, as_json=as_json)
 
 
 @node.command("remove")
