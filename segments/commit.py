@@ -11,7 +11,7 @@ import errno
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from time import perf_counter
@@ -30,6 +30,9 @@ MAX_RECENT_SYNCS = 256
 """Syncs that are counted together. Counting each one alone would add 3% to a lone Produce request."""
 MAX_PINNED = 256
 """The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
+MAX_STOP_THREADS = 32
+"""A stop syncs its logs on up to this many threads, because concurrent syncs share the disk's flushes."""
+LOGS_PER_STOP_THREAD = 16
 
 
 class LogSync:
@@ -67,6 +70,7 @@ class CommitThread:
         self._timer: asyncio.TimerHandle | None = None
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
         self._pinned = 0
+        self._is_stopping = False
         self._unreported: deque[LogSync] = deque()
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -107,6 +111,7 @@ class CommitThread:
             self._timer.cancel()
         for timer in self._timers.values():
             timer.cancel()
+        self._is_stopping = bool(self._thread or self._wanted)
         self._hand_over()
         thread = self._thread
         if thread is None:
@@ -115,7 +120,7 @@ class CommitThread:
         self._queue.put(None)
         await self._ended
         thread.join()
-        self._thread = None
+        self._thread, self._is_stopping = None, False
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
@@ -174,15 +179,20 @@ class CommitThread:
                 self._running_loop().call_soon(self._report_some)
 
     def _run(self) -> None:
-        """The thread's main loop. Each round syncs all urgent logs, then one of the others."""
+        """The thread's main loop. Each round syncs all urgent logs, then one of the others, or all at the end."""
         assert self._loop is not None
         later: deque[LogSync] = deque()
         must_end = False
-        while not must_end or later:
-            gathered, has_ended = self._gather(wait=not later) if not must_end else ([], False)
-            must_end = must_end or has_ended
+        while not must_end:
+            gathered, must_end = self._gather(wait=not later)
+            while self._is_stopping and not must_end:  # the stop is still handing over its logs
+                more, must_end = self._gather(wait=True)
+                gathered += more
             urgent = [sync for sync, is_urgent in gathered if is_urgent]
             later.extend(sync for sync, is_urgent in gathered if not is_urgent)
+            if must_end:
+                urgent = sorted([*later, *urgent], key=lambda sync: sync.end_offset)
+                later.clear()
             for round_of in (urgent, [later.popleft()] if later else []):
                 if round_of:
                     self._sync_all(round_of)
@@ -216,7 +226,20 @@ class CommitThread:
     def _sync_all(self, syncs: list[LogSync]) -> None:
         """Sync each log once, even if it was requested several times. The last request has the furthest end."""
         last = {sync.log: sync for sync in syncs}
-        for log, sync in last.items():
+        if self._is_stopping and len(last) > LOGS_PER_STOP_THREAD:
+            from concurrent.futures import ThreadPoolExecutor
+
+            every, threads = list(last.values()), min(len(last) // LOGS_PER_STOP_THREAD, MAX_STOP_THREADS)
+            with ThreadPoolExecutor(threads, "walrus-commit") as pool:
+                list(pool.map(self._sync_each, (every[first::threads] for first in range(threads))))
+        else:
+            self._sync_each(last.values())
+        for sync in syncs:
+            sync.error = sync.log.sync_error
+
+    def _sync_each(self, syncs: Iterable[LogSync]) -> None:
+        for sync in syncs:
+            log = sync.log
             if log.sync_error is None:
                 try:
                     self._sync(sync)
@@ -228,8 +251,6 @@ class CommitThread:
                 if log.sync_error is not None:
                     self._counters.failed_syncs += 1
                     self._mark(log)
-        for sync in syncs:
-            sync.error = sync.log.sync_error
 
     def _sync(self, sync: LogSync) -> None:
         counters = self._counters

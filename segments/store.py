@@ -6,6 +6,7 @@ import dataclasses
 import logging
 from collections.abc import Container, Iterator, Sequence
 from functools import partial
+from time import perf_counter
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.segments.append_queue import AppendQueue
@@ -41,6 +42,8 @@ logger = logging.getLogger("walrusmq.segments")
 TOPICS_FOLDER = "topics"
 USE_FILE = "segments.use"
 """Records the boot id and folder id of the data folder's last use."""
+STOP_REMOVALS_S = 0.5
+"""How long a stop keeps removing the folders of deleted topics. The next start removes the rest."""
 
 PartitionKey = tuple[bytes, int]
 """Topic id and partition."""
@@ -80,6 +83,7 @@ class SegmentStore:
         """Segments whose files other nodes have sent since the start: the cluster image may not name this node yet."""
         self._was_set_aside: set[str] = set()
         self._clean_points: Points = {}
+        self._removes_until_s = float("inf")
 
     def start(self) -> None:
         """Scan the data folder, and remove the clean marker. Raises OSError."""
@@ -101,6 +105,7 @@ class SegmentStore:
         """Sync everything, record the exact ends for the next start, and release all files and threads."""
         await self.appends.stop()
         shared = self.shared
+        self._removes_until_s = perf_counter() + STOP_REMOVALS_S
         shared.removals.hurry()
         for partition in self:
             partition.stop()
@@ -312,7 +317,7 @@ class SegmentStore:
         if name in self._found or (partition is not None and partition.log.folder.is_made):
             self._found.discard(name)
             path = f"{self._topics_folder}/{name}"
-            self.shared.removals.start(f"removing {path}", partial(self.files.remove_tree, path))
+            self.shared.removals.start(f"removing {path}", partial(self._remove_deleted, path))
 
     def set_aside(self, topic_id: bytes, index: int) -> None:
         """The cluster image has lost the partition, and doesn't say that its topic was deleted: keep its files."""
@@ -336,7 +341,7 @@ class SegmentStore:
             if key[0] in deleted_topics:
                 path = f"{self._topics_folder}/{name}"
                 logger.info("removing %s: its topic was deleted", path)
-                self.shared.removals.start(f"removing {path}", partial(self.files.remove_tree, path))
+                self.shared.removals.start(f"removing {path}", partial(self._remove_deleted, path))
             else:
                 self._set_aside(name)
 
@@ -353,6 +358,11 @@ class SegmentStore:
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
         return self.shared.refused_writes.describe(self.folder)
+
+    def _remove_deleted(self, path: str) -> None:
+        """On a thread: remove a folder of a deleted topic, unless a stop has run out of time for that."""
+        if perf_counter() < self._removes_until_s:
+            self.files.remove_tree(path)
 
     def _folder(self, held: HeldSegment) -> PartitionFolder:
         return PartitionFolder(self.files, self._topics_folder, held.topic, held.topic_id, held.index)

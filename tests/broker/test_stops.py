@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support.counted_work import CountedFiles
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings, until
+from support.embedded import PATIENCE_S, Wire, batch_of, create_topic, produce, running_node, settings, until
 from support.embedded_clusters import others, three_nodes
 from support.reading import only_partition, read_all
 
@@ -17,6 +19,8 @@ from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import controlled_shutdown
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.segments import store
 
 pytestmark = pytest.mark.slow
 
@@ -109,3 +113,42 @@ def test_a_stopping_node_hands_over_its_active_partitions(tmp_path: Path, monkey
             await until(lambda: any(node.led.get("t", 0) for node in rest))
 
     asyncio.run(scenario())
+
+
+@pytest.mark.asyncio
+async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
+    files, logs, in_pairs = CountedFiles(), 32, threading.Barrier(2, timeout=PATIENCE_S)
+
+    def sync(_: int) -> None:
+        if threading.current_thread().name.startswith("walrus-commit"):
+            in_pairs.wait()
+
+    async with running_node(tmp_path, files=files, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", logs)
+        for index in range(logs):
+            await wire.ask(produce("t", batch_of(b"x"), partition=index), 9)
+        monkeypatch.setattr(files, "fdatasync", sync)
+    assert (node.store.counters.syncs, node.store.counters.failed_syncs) == (logs, 0)
+
+
+@pytest.mark.asyncio
+async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
+    monkeypatch.setattr(store, "STOP_REMOVALS_S", 0.0)
+    is_stopping = threading.Event()
+
+    def has_folders() -> bool:
+        return any(tmp_path.rglob("topics/*-0"))
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await put(wire, b"x")
+        removals = node.store.shared.removals
+        removals.start("a slow removal", is_stopping.wait)  # type: ignore[arg-type]
+        monkeypatch.setattr(removals, "hurry", is_stopping.set)
+        await wire.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=10_000), 4)
+        await until(lambda: len(node.store) == 0)
+    assert has_folders()
+    async with running_node(tmp_path):
+        await until(lambda: not has_folders())
