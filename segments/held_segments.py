@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import DamagedLog, scan_headers, scan_verified
 from walrusmq.segments.background import Background
 from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.files import Files
@@ -22,6 +22,8 @@ from walrusmq.segments.reading import OffsetInGap, cut_sealed
 
 MAX_OPEN = 256
 """How many segments keep their files open."""
+MAX_RECENT_READS = 4096
+"""How many reads are remembered. A consumer that damage has stopped repeats its read, which is then checked."""
 
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and generation."""
@@ -55,6 +57,7 @@ class HeldSegments:
         self._files = files
         self._searches = searches
         self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
+        self._recent_reads: set[tuple[Key, int]] = set()
 
     async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> Stretch:
         """Whole batches, starting with the one that holds `offset`. Empty if there are none at or after it.
@@ -67,10 +70,17 @@ class HeldSegments:
         except OffsetInGap:
             return Stretch(b"", log.facts.end_offset)
         assert region is not None, "one batch is always read"
+        is_repeated = (key, offset) in self._recent_reads
+        if len(self._recent_reads) >= MAX_RECENT_READS:
+            self._recent_reads.clear()
+        self._recent_reads.add((key, offset))
         try:
-            return await self._searches.run(partial(self._read, region, log.indexes().offsets))
+            stretch = await self._searches.run(partial(self._read, region, log.indexes().offsets, is_repeated))
         finally:
             region.handle.unpin()
+        if stretch.next_offset < 0:
+            log.doubt()
+        return stretch
 
     async def first_since(
         self, key: Key, make_log: Callable[[], SealedLog], timestamp: int, start_offset: int
@@ -100,12 +110,18 @@ class HeldSegments:
             self._logs.move_to_end(key)
         return log
 
-    def _read(self, region: FileRegion, index: OffsetIndex) -> Stretch:
+    def _read(self, region: FileRegion, index: OffsetIndex, is_repeated: bool) -> Stretch:
         end = region.position + region.size
         records = read_exactly(self._files, region.handle.fd, region.size, region.position)
         begin = max(index.floor_position(end - 1)[1], region.position)  # near the end, or at the first batch
         next_offset = -1
+
+        def read(size: int, position: int) -> bytes:
+            return records[position - region.position : position - region.position + size]
+
         with suppress(DamagedLog):  # consumers get what is there, as they do from the leader's own files
-            for _, header in scan_headers(partial(self._files.pread, region.handle.fd), begin, end):
+            if is_repeated:
+                next(scan_verified(read, region.position, end))
+            for _, header in scan_headers(read, begin, end):
                 next_offset = header.last_offset + 1
         return Stretch(records, next_offset)

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.record_bytes import first_since, unpack
-from walrusmq.protocol.records.scan import scan_headers
+from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.segments.background import Background, Pace
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
@@ -130,7 +130,11 @@ async def search_sealed(
     Raises KafkaStorageError, DamagedLog, OSError.
     """
     indexes = log.indexes()
-    return await first_in_log(files, searches, log.file, indexes, log.size_bytes, timestamp, start_offset)
+    try:
+        return await first_in_log(files, searches, log.file, indexes, log.size_bytes, timestamp, start_offset)
+    except (KafkaStorageError, DamagedLog):
+        log.doubt()
+        raise
 
 
 async def first_in_log(

@@ -326,6 +326,10 @@ class Partition(PartitionLog):
                 self.producers.refuse(producer_id, epoch, sequence, error, now_ms)
             raise
 
+    def _doubt_open_log(self) -> None:
+        if self.is_open and self.on_full is not None:
+            self.on_full(self, "recovery")
+
     def _passed_threshold(self, now_ms: int) -> None:
         if self.thresholds.ms == AT_ONCE:
             self._first_written(now_ms)

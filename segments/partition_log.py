@@ -144,9 +144,23 @@ class PartitionLog:
             region = cut_region(files, log.file, index, offset, ends.get(offset), limit, max_bytes, minimum_one)
         except OffsetInGap:
             return None
+        except KafkaStorageError:
+            self._doubt_open_log()
+            raise
         if region is not None and region.position + region.size == limit:
             ends.remember(self.high_watermark, limit)
         return region
+
+    def doubt(self, offset: int) -> None:
+        """The log is damaged at this offset: have it repaired. Other nodes check the segments that they hold."""
+        if offset >= self.log.facts.first_offset:
+            self._doubt_open_log()
+        elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
+            self.chain.log(place).doubt()
+
+    def _doubt_open_log(self) -> None:
+        """Only a sealed log can be repaired, so `Partition` asks for a rollover."""
+        raise NotImplementedError
 
     def watch(self, callback: Callable[[Any], None]) -> None:
         """Call `callback` with the partition each time the high watermark moves, and when the partition goes away."""
@@ -172,7 +186,11 @@ class PartitionLog:
             log = self.log
             if found is None and log.end_offset > start_offset:
                 end = log.position
-                found = await first_in_log(files, searches, log.file, log.indexes, end, timestamp, start_offset)
+                try:
+                    found = await first_in_log(files, searches, log.file, log.indexes, end, timestamp, start_offset)
+                except (KafkaStorageError, DamagedLog):
+                    self.doubt(log.facts.first_offset)
+                    raise
         except (OSError, DamagedLog) as error:
             raise KafkaStorageError(f"{self} can't be searched: {error}") from error
         return found if found is not None and found[1] < self.high_watermark else None

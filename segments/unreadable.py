@@ -2,7 +2,8 @@
 
 Appends check only a batch's header and checksum, so malformed records may get stored. librdkafka consumers stop there,
 sometimes without an error, and fetch the same offset again and again. That triggers a check of the batch. If its
-records are unreadable, all consumers skip it, and the node logs that.
+records are unreadable, all consumers skip it, and the node logs that. If the disk has damaged the batch, the
+log is repaired instead.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, KafkaError
 from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.record_bytes import Pause, WronglyNumbered, walk
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.segments.background import Pace
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.reading import UnreadableStretches
@@ -61,17 +62,22 @@ def look_for_unreadable(partition: Partition, offset: int) -> None:
     else:
         read, start, end = partial(shared.files.pread, region.handle.fd), region.position, region.position + region.size
     looking = shared.searches.run(partial(_find, read, start, end, offset))
-    looking.add_done_callback(partial(_note, partition, region))
+    looking.add_done_callback(partial(_note, partition, offset, region))
 
 
 def _from(records: bytes, size: int, position: int) -> bytes:
     return records[position : position + size]
 
 
-def _note(partition: Partition, region: FileRegion | bytes, looking: Future[Unreadable | None]) -> None:
+def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking: Future[Unreadable | None]) -> None:
     if not isinstance(region, bytes):
         region.handle.unpin()
     partition.shared.looks_for_unreadable = False
+    if not looking.cancelled() and isinstance(damage := looking.exception(), DamagedLog):
+        logger.error("%s is damaged at offset %d, where a consumer reads: %s", partition, offset, damage)
+        if not partition.is_gone:
+            partition.doubt(offset)
+        return
     if looking.cancelled() or looking.exception() is not None:
         logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, looking)
         return
@@ -89,12 +95,12 @@ def _note(partition: Partition, region: FileRegion | bytes, looking: Future[Unre
 
 
 def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
-    """On a thread: the unreadable stretch that begins at `offset`, if there is one. Raises OSError."""
+    """On a thread: the unreadable stretch that begins at `offset`, if there is one. Raises DamagedLog, OSError."""
     pause = Pace().step
     stops_s = perf_counter() + MAX_LOOK_S
     end, reason = offset, ""
     try:
-        for position, header in scan_headers(read, start, limit):
+        for position, header in scan_verified(read, start, limit):
             records = memoryview(read(header.size_bytes, position))[HEADER_BYTES:]
             why = _why_unreadable(header, records, end, pause)
             if why is None:
@@ -103,8 +109,9 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
             end = header.last_offset + 1
             if perf_counter() > stops_s:
                 break
-    except DamagedLog as damage:
-        logger.error("a log is damaged at offset %d, where a consumer reads: %s", offset, damage)
+    except DamagedLog:
+        if not reason:
+            raise
     return Unreadable(offset, end, reason) if reason else None
 
 
