@@ -14,6 +14,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.settings.node_settings import MAX_PORT
 from walrusmq.protocol.errors import LongMessage, TooManyElements
 
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.gateway.produce import Lanes
     from walrusmq.broker.gateway.upstreams import Links
 
+#: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
+LARGE_ANSWERS_SHARE = 0.25
 #: Requests don't carry the address that the client dialed, but it can add that to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
 
@@ -69,7 +72,17 @@ class GatewayContext(Context):
         try:
             return form.response.decode(frame, form.body_at, SHORT_ELEMENTS)[0]
         except TooManyElements:
-            return (await self.turns.run(form.response.decode_in_steps(frame, form.body_at)))[0]
+            steps = form.response.decode_in_steps(frame, form.body_at)
+        if api_key == FETCH_KEY or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch asks for no more than its share
+            return (await self.turns.run(steps))[0]
+        memory = self.connection.memory
+        if memory.used_bytes > memory.max_bytes * LARGE_ANSWERS_SHARE:
+            return NoAnswer("the gateway has no memory for such a large response now", was_sent=True)
+        kept = memory.keep(frame)
+        try:
+            return (await self.turns.run(steps))[0]
+        finally:
+            memory.let_go(kept)
 
     async def ask_each(self, requests: dict[int, Any]) -> dict[int, Any]:
         """Ask several nodes at once. Both dictionaries have node ids as keys."""

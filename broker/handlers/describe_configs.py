@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 async def describe_configs(request: DescribeConfigsRequest, context: Context) -> DescribeConfigsResponse:
     """Handle each resource independently, so that one failure doesn't affect the others."""
     size = ResponseSize()
-    resources = context.turns.each(request.resources)
+    resources = size.each(request.resources, context.turns)
     return DescribeConfigsResponse(results=[_result(resource, request, context, size) async for resource in resources])
 
 

@@ -86,7 +86,11 @@ async def _page(
             response.topics.append(_unknown(name))
         else:
             end = min(first + left, len(topic.partitions))
-            response.topics.append(_describe(topic, first, end, placements))
+            partitions = [
+                _describe_partition(index, topic.partitions[index], placements)
+                async for index in context.turns.each(range(first, end))
+            ]
+            response.topics.append(_describe(topic, partitions))
             if end < len(topic.partitions):
                 response.next_cursor = Cursor(topic_name=name, partition_index=end)
                 break
@@ -98,7 +102,7 @@ async def _page(
 async def _add_segments(response: DescribeTopicPartitionsResponse, context: Context) -> None:
     """List each partition's segments. Once the limit is reached, the remaining partitions get none."""
     left = MAX_PAGE_SEGMENTS
-    for topic in response.topics:
+    async for topic in context.turns.each(response.topics):
         known = context.node.image.topics.get(topic.topic_id)
         async for described in context.turns.each(topic.partitions if known is not None else []):
             assert known is not None, "only existing topics have partitions"
@@ -106,6 +110,7 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
             left -= len(partition.sealed) + 1
             if left < 0:
                 return
+            sealed, last = list(partition.sealed), partition.open  # they may change between turns
             described.segments = [
                 SegmentDetails(
                     segment_id=facts.id,
@@ -115,9 +120,8 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
                     size_bytes=facts.size_bytes,
                     members=list(facts.members),
                 )
-                for facts in partition.sealed
+                async for facts in context.turns.each(sealed)
             ]
-            last = partition.open
             described.segments.append(
                 SegmentDetails(
                     segment_id=last.id,
@@ -137,12 +141,14 @@ def _unknown(name: str) -> DescribeTopicPartitionsResponseTopic:
     )
 
 
-def _describe(topic: TopicImage, first: int, end: int, placements: Placements) -> DescribeTopicPartitionsResponseTopic:
+def _describe(
+    topic: TopicImage, partitions: list[DescribeTopicPartitionsResponsePartition]
+) -> DescribeTopicPartitionsResponseTopic:
     return DescribeTopicPartitionsResponseTopic(
         name=topic.name,
         topic_id=topic.id,
         is_internal=is_internal(topic.name),
-        partitions=[_describe_partition(index, topic.partitions[index], placements) for index in range(first, end)],
+        partitions=partitions,
         topic_authorized_operations=TOPIC_OPERATIONS,
     )
 

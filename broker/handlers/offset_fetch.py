@@ -59,7 +59,7 @@ async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: Respon
         size.check()
         offsets = context.node.groups().committed.of(wanted.group_id)
         topics = _all_of(offsets, context) if wanted.topics is None else wanted.topics
-        async for topic in context.turns.each(topics):
+        async for topic in size.each(topics, context.turns):
             answered = await _answered(topic, context, offsets)
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
             answer.topics.append(answered)

@@ -5,6 +5,10 @@ A handler whose response can be much larger than its request counts each part be
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Iterable
+from typing import TypeVar
+
+from walrusmq.broker.runtime.turns import Turns
 from walrusmq.protocol.errors import InvalidRequest
 
 #: The limit on strings and bytes in a response: less than the 100 MB that librdkafka accepts by default
@@ -12,6 +16,11 @@ from walrusmq.protocol.errors import InvalidRequest
 MAX_ANSWER_BYTES = 1 << 26
 #: The limit on structs in a response: the configs of about 10,000 topics. Each uses about 300 bytes until encoded.
 MAX_ANSWER_STRUCTS = 1 << 19
+#: A node builds only one response at a time that exceeds either of these.
+LARGE_ANSWER_BYTES = 1 << 20
+LARGE_ANSWER_STRUCTS = 1 << 13
+
+T = TypeVar("T")
 
 
 class ResponseSize:
@@ -22,6 +31,13 @@ class ResponseSize:
     def __init__(self) -> None:
         self._structs = 0
         self._size_bytes = 0
+
+    async def each(self, things: Iterable[T], turns: Turns) -> AsyncIterator[T]:
+        """Like `Turns.each`. Once the response is large, this also waits until no other large one is being built."""
+        async for thing in turns.each(things):
+            yield thing
+            if self._structs > LARGE_ANSWER_STRUCTS or self._size_bytes > LARGE_ANSWER_BYTES:
+                await turns.large_response.acquire()
 
     def grow(self, structs: int, size_bytes: int) -> None:
         """Count structs and their text bytes, before they are built.

@@ -12,7 +12,7 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
 from time import perf_counter
-from typing import TypeVar
+from typing import Any, TypeVar
 
 logger = logging.getLogger("walrusmq.turns")
 
@@ -27,10 +27,36 @@ Steps = Generator[None, None, T]
 """Work in steps of a few microseconds each. The generator's return value is the result."""
 
 
+class TaskLock:
+    """A lock that a task holds until it ends, or passes on to the task that continues its work."""
+
+    def __init__(self) -> None:
+        self.holder: asyncio.Task[Any] | None = None
+        self._lock = asyncio.Lock()
+
+    async def acquire(self) -> None:
+        """Wait for the lock, unless the current task already holds it."""
+        task = asyncio.current_task()
+        assert task is not None
+        if task is not self.holder:
+            await self._lock.acquire()
+            self.pass_to(task)
+
+    def pass_to(self, task: asyncio.Task[Any]) -> None:
+        """Keep the lock until this task ends."""
+        self.holder = task
+        task.add_done_callback(self._release)
+
+    def _release(self, task: asyncio.Task[Any]) -> None:
+        if task is self.holder:
+            self.holder = None
+            self._lock.release()
+
+
 class Turns:
     """Shares out the event loop's time among the long work of one node."""
 
-    __slots__ = ("_ends_s", "_is_scheduled", "_short", "_waiting")
+    __slots__ = ("_ends_s", "_is_scheduled", "_short", "_waiting", "large_response")
 
     def __init__(self) -> None:
         self._waiting: deque[asyncio.Future[None]] = deque()
@@ -38,6 +64,8 @@ class Turns:
         self._is_scheduled = False
         self._ends_s = 0.0
         """When the current turn ends. Its owner may do several things until then."""
+        self.large_response = TaskLock()
+        """Held while a large response is built and encoded. If they took turns, all would be in memory at once."""
 
     async def next(self) -> None:
         """Wait until it is the caller's turn again."""

@@ -276,7 +276,7 @@ class Dispatcher:
 
     def _run(
         self, connection: Connection, slot: Slot, route: Route, correlation_id: int, coroutine: Coroutine[Any, Any, Any]
-    ) -> None:
+    ) -> asyncio.Task[Any]:
         """Answer with what a coroutine returns."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
@@ -294,15 +294,20 @@ class Dispatcher:
                 if route.is_produce:
                     connection.outgoing.let_produce_follow()
                 task.result().when_done(partial(self._fill, connection, slot, route, correlation_id))
+            elif task is self._turns.large_response.holder and type(task.result()) is route.response:
+                encoding = self._fill_in_turns(connection, slot, route, correlation_id, task.result())
+                self._turns.large_response.pass_to(encoding)
             else:
                 self._fill(connection, slot, route, correlation_id, task.result())
 
         task.add_done_callback(done)
+        return task
 
     def _fill_in_turns(
         self, connection: Connection, slot: Slot, route: Route, correlation_id: int, response: Any
-    ) -> None:
-        self._run(connection, slot, route, correlation_id, self._encode_in_turns(route, correlation_id, response))
+    ) -> asyncio.Task[Any]:
+        encoding = self._encode_in_turns(route, correlation_id, response)
+        return self._run(connection, slot, route, correlation_id, encoding)
 
     def _fill(self, connection: Connection, slot: Slot, route: Route, correlation_id: int, response: Any) -> None:
         if type(response) is bytes:

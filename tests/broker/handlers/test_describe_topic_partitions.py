@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given
@@ -11,6 +12,7 @@ from support.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIONS, describe_topic_partitions
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.runtime import turns
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
 
@@ -155,3 +157,11 @@ def test_paging_returns_every_partition_exactly_once(counts: list[int], limit: i
         if cursor is None:
             break
     assert seen == [(name, index) for name, count in topics.items() for index in range(count)]
+
+
+def test_a_page_can_pause_after_any_partition(monkeypatch: pytest.MonkeyPatch) -> None:
+    pause = AsyncMock()
+    monkeypatch.setattr(turns, "FIRST_S", 0.0)
+    monkeypatch.setattr(turns.Turns, "next", pause)
+    ask(with_topics(wide=50), "wide")
+    assert pause.await_count >= 50

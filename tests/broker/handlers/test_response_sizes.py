@@ -11,9 +11,11 @@ from typing import Any, NamedTuple
 import pytest
 from support.embedded import Wire, create_topic, running_node
 
+from walrusmq.broker.gateway import context as gateway_context
 from walrusmq.broker.handlers import metadata, response_sizes
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, check_partition_total
+from walrusmq.broker.runtime import turns
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
@@ -151,3 +153,46 @@ def test_a_metadata_request_checks_the_partition_total_only_once(
             assert not node.image.topics_by_name
 
     asyncio.run(scenario())
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("asked", KINDS, ids=[kind.api for kind in KINDS])
+async def test_large_responses_are_built_one_at_a_time(
+    tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    growing: list[object] = []
+    grow, request = response_sizes.ResponseSize.grow, repeated(asked, 10)
+
+    def noting(size: Any, structs: int, size_bytes: int) -> None:
+        if size._structs:
+            growing.append(size)
+        grow(size, structs, size_bytes)
+
+    async with node_with_all_of_it(tmp_path) as one:
+        monkeypatch.setattr(response_sizes.ResponseSize, "grow", noting)
+        monkeypatch.setattr(response_sizes, "LARGE_ANSWER_STRUCTS", 0)
+        monkeypatch.setattr(turns, "TURN_S", 0.0)
+        monkeypatch.setattr(turns, "FIRST_S", 0.0)
+        async with Wire(*await asyncio.open_connection(*one.writer.get_extra_info("peername"))) as two:
+            await two.ask(MetadataRequest(topics=[]), 4)
+            answers = await asyncio.gather(one.ask(request, asked.version), two.ask(request, asked.version))
+    assert [part.error_code for answer in answers for part in parts_of(asked, answer)] == [0] * 20
+    assert growing == [growing[0]] * 9 + [growing[-1]] * 9
+
+
+@pytest.mark.asyncio
+async def test_the_gateway_drops_large_responses_while_memory_is_short(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(gateway_context, "LARGEST_POOLED_BYTES", 100_000)
+    async with running_node(tmp_path, gateway_listen=0) as node, await Wire.through(node) as wire:
+
+        async def codes(times: int) -> set[int]:
+            return {part.error_code for part in (await wire.ask(repeated(CONFIGS, times), 4)).results}
+
+        await create_topic(wire, "t")
+        assert node.gateway is not None
+        memory = node.gateway.memory
+        assert (await codes(100), memory.kept_bytes) == ({0}, 0)
+        memory.kept_bytes = memory.max_bytes // 2
+        assert (await codes(100), await codes(1)) == ({ErrorCode.BROKER_NOT_AVAILABLE}, {0})
