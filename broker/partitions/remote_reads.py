@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
@@ -25,6 +25,10 @@ MAX_STRETCH_BYTES = 1 << 22
 """The limit on one remote read, however much the consumer asks for."""
 MAX_KEPT_BYTES = 1 << 26
 """The total limit on prefetched data."""
+MAX_READS_PER_HOLDER = 16
+"""How many reads a node is asked for at a time. It keeps each answer in memory until it is sent."""
+MAX_READS_PER_PARTITION = 16
+"""The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
@@ -53,6 +57,10 @@ class RemoteReads:
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
         self._in_flight: dict[Key, set[Partition]] = {}
+        self._unfinished: Counter[Partition] = Counter()
+        self._slots: dict[tuple[int, ...], asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(MAX_READS_PER_HOLDER)
+        )
         self._tasks = Tasks(logger)
 
     async def stop(self) -> None:
@@ -99,7 +107,8 @@ class RemoteReads:
         waiting = self._in_flight.get(key)
         if waiting is not None:
             waiting.add(partition)
-        elif key not in self._kept:
+        elif key not in self._kept and self._unfinished[partition] < MAX_READS_PER_PARTITION:
+            self._unfinished[partition] += 1
             self._in_flight[key] = {partition}
             request = ReadSegmentRequest(
                 topic_id=partition.topic_id,
@@ -108,14 +117,19 @@ class RemoteReads:
                 offset=offset,
                 max_bytes=min(max_bytes, MAX_STRETCH_BYTES),
             )
-            self._tasks.run(self._read(key, facts.members, request), f"reading {partition}:{facts.id}")
+            self._tasks.run(self._read(partition, key, facts.members, request), f"reading {partition}:{facts.id}")
 
-    async def _read(self, key: Key, holders: tuple[int, ...], request: ReadSegmentRequest) -> None:
+    async def _read(self, reader: Partition, key: Key, holders: tuple[int, ...], request: ReadSegmentRequest) -> None:
         try:
-            response: ReadSegmentResponse = await self._ask_holders(holders, request)
+            async with self._slots[holders]:
+                response: ReadSegmentResponse = await self._ask_holders(holders, request)
             kept = _Kept(bytes(response.records), response.next_offset)
         except KafkaStorageError as error:
             kept = _Kept(b"", -1, str(error))
+        finally:
+            self._unfinished[reader] -= 1
+            if not self._unfinished[reader]:
+                del self._unfinished[reader]
         self._keep(key, kept)
         for partition in self._in_flight.pop(key):
             partition.notify()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -18,3 +19,25 @@ async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pyte
     partition = Mock()
     assert reads.read(partition, Mock(members=(2,)), 0, 100, minimum_one=True) is None
     await until(lambda: partition.notify.called and not reads._kept)
+
+
+@in_loop
+async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
+    asked: list[int] = []
+    answers = asyncio.Event()
+
+    async def ask(holder: int, *_: object) -> Mock:
+        asked.append(holder)
+        await answers.wait()
+        return Mock(error_code=0, records=b"batch", next_offset=1)
+
+    reads = remote_reads.RemoteReads(ask)
+    for holder in (2, 2, 3):
+        partition, facts = Mock(), Mock(members=(holder,))
+        for offset in range(100):
+            reads.read(partition, facts, offset, 100, minimum_one=True)
+    await until(lambda: 3 in asked)
+    assert asked.count(2) == remote_reads.MAX_READS_PER_HOLDER
+    answers.set()
+    await until(lambda: not reads._unfinished)
+    assert len(asked) == 3 * remote_reads.MAX_READS_PER_PARTITION
