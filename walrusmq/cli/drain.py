@@ -80,7 +80,10 @@ async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncItera
                 yield f"{topic}/{refused.partition_index} is still there ({refused.error_message})"
         if was_refused:
             await asyncio.sleep(RETRY_S)
-            await _set_draining(node_id, admin, is_draining=True)  # it may have died or restarted
+            try:
+                await _set_draining(node_id, admin, is_draining=True)  # a restart ends a drain
+            except Failed as error:
+                yield str(error)
 
 
 async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
