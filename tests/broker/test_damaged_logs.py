@@ -38,7 +38,8 @@ def partition_of(nodes: Sequence[Node], topic: str) -> Partition:
 def flip(path: Path, position: int) -> None:
     data = bytearray(path.read_bytes())
     data[position] ^= 1
-    path.write_bytes(data)
+    with path.open("r+b") as log:  # never truncated, because the node removes empty logs
+        log.write(data)
 
 
 async def damage_first_batch(nodes: Sequence[Node], topic: str, where: str, field: str) -> None:
