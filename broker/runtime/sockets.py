@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import socket
 import sys
 from collections.abc import Iterable, Iterator
@@ -22,6 +23,8 @@ LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 #: Wanted for each socket, where the kernel allows it: fewer wake-ups for large batches.
 SOCKET_BUFFER_BYTES = 1 << 22
+#: Only recent Linux is relied on to wake a reader whose low-water mark is above what the peer may send.
+HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall(r"\d+", os.uname().release)] >= [5, 15]
 
 
 def is_loopback(host: str) -> bool:
@@ -56,6 +59,12 @@ def send_unpaced(connection: socket.socket) -> None:
     if hasattr(socket, "TCP_CONGESTION"):
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, UNPACED)
+
+
+def set_low_water(connection: socket.socket, size_bytes: int) -> None:
+    """Make a socket readable only once this much has arrived, or it is closed. Does nothing on other systems."""
+    if HAS_LOW_WATER:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size_bytes)
 
 
 @contextlib.contextmanager

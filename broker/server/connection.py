@@ -12,7 +12,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, cast
 
-from walrusmq.broker.runtime.sockets import has_hung_up, is_loopback, is_on_this_machine, send_unpaced
+from walrusmq.broker.runtime.sockets import has_hung_up, is_loopback, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.broker.server.outgoing import Outgoing, Slot
 from walrusmq.broker.server.refusals import describe_first_bytes
@@ -39,6 +39,8 @@ PREFIX_BYTES = 4
 LEAST_FRAME_BYTES = 10
 #: Answers that are ready are sent together, at the latest when they have this many pieces.
 FLUSH_AT_PARTS = 256
+#: This much usually arrives in one piece.
+PACKET_BYTES = 1 << 16
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -54,6 +56,7 @@ class Connection(asyncio.BufferedProtocol):
         "_is_parsing",
         "_is_reading",
         "_listener",
+        "_low_water",
         "_metrics",
         "_on_next_request",
         "_transport",
@@ -108,6 +111,7 @@ class Connection(asyncio.BufferedProtocol):
         self._frame: Buffer | None = None
         self._frame_have = 0
         self._frame_need = 0
+        self._low_water = 1
         self._backlog: memoryview | None = None
         self._is_parsing = False
         self._is_reading = True
@@ -159,6 +163,7 @@ class Connection(asyncio.BufferedProtocol):
             if self._frame is not None:
                 self._frame_have += count
                 self._frame_grew()
+                self._wait_for_rest()
                 return
             view, outgoing = self.memory.receive_view, self.outgoing
             (size,) = _unpack_size(view)
@@ -189,6 +194,7 @@ class Connection(asyncio.BufferedProtocol):
         If other connections wait for their turn, one that has sent several requests at once waits behind them.
         """
         outgoing = self.outgoing
+        parts = outgoing.parts
         position = 0
         began_s = 0.0
         self._is_parsing = True
@@ -207,7 +213,7 @@ class Connection(asyncio.BufferedProtocol):
                     outgoing.go_on_next_turn()
             elif frame_end < end and not (self._listener.turn_s or has_turn):
                 outgoing.go_on_next_turn()
-            is_busy = outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due
+            is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_turn_due or len(parts) >= FLUSH_AT_PARTS
             if is_busy and not self._may_handle(view, position + PREFIX_BYTES):
                 self._stash(view[position:end])
                 self._is_parsing = False
@@ -220,7 +226,7 @@ class Connection(asyncio.BufferedProtocol):
             position = frame_end
         self._is_parsing = False
         if position < end:
-            self._begin_frame(view[position:end])
+            self._begin_frame(view, position, end)
         if outgoing.parts:
             self._listener.send_soon(self)
 
@@ -244,13 +250,13 @@ class Connection(asyncio.BufferedProtocol):
             return False
         return outgoing.is_produce_only and _is_produce(view, position)
 
-    def _begin_frame(self, start: memoryview) -> None:
+    def _begin_frame(self, view: memoryview, start: int, end: int) -> None:
         """Put a frame that hasn't arrived whole into a buffer of its own."""
-        have = len(start)
-        need = PREFIX_BYTES + _unpack_size(start)[0] if have >= PREFIX_BYTES else PREFIX_BYTES
-        self._frame = self.memory.pool.take(self.memory.first_size(have, need))
-        self._frame[:have] = start
+        have = end - start
+        need = PREFIX_BYTES + _unpack_size(view, start)[0] if have >= PREFIX_BYTES else PREFIX_BYTES
+        self._frame = self.memory.begin_frame(view, start, end, need)
         self._frame_have, self._frame_need = have, need
+        self._wait_for_rest()
         self._pause_if_memory_is_short()
 
     def _frame_grew(self) -> None:
@@ -273,8 +279,7 @@ class Connection(asyncio.BufferedProtocol):
         self._frame_have = self._frame_need = 0
         self._take(view, have)
         view.release()
-        self.memory.pool.give_back(frame)
-        self.memory.changed()
+        self.memory.end_frame(frame)
 
     def _size_is_known(self, frame: Buffer, view: memoryview) -> None:
         (size,) = _unpack_size(frame)
@@ -289,9 +294,17 @@ class Connection(asyncio.BufferedProtocol):
         old = self._frame
         assert old is not None
         self._frame = self.memory.pool.take(size_bytes)
-        self._frame[: self._frame_have] = memoryview(old)[: self._frame_have]
+        memoryview(self._frame)[: self._frame_have] = memoryview(old)[: self._frame_have]
         self.memory.pool.give_back(old)
         self._pause_if_memory_is_short()
+
+    def _wait_for_rest(self) -> None:
+        """Ask the kernel to wake the loop once for the rest of a large frame, instead of once for each packet."""
+        missing = self._frame_need - self._frame_have
+        low_water = min(missing, FIRST_BUFFER_BYTES) if missing > PACKET_BYTES else 1
+        if low_water != self._low_water and self._transport is not None and not self.is_closing:
+            self._low_water = low_water
+            set_low_water(self._transport.get_extra_info("socket"), low_water)
 
     def _drop_frame(self) -> None:
         if self._frame is not None:

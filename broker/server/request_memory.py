@@ -86,15 +86,15 @@ class Waiting(Protocol):
 class RequestMemory:
     """Shared by the connections of one listener."""
 
-    __slots__ = ("_views", "_waiting", "kept_bytes", "max_bytes", "pool", "receive_view")
+    __slots__ = ("_receive_buffer", "_waiting", "kept_bytes", "max_bytes", "pool", "receive_view")
 
     def __init__(self, max_bytes: int) -> None:
         self.max_bytes = max_bytes
+        self._receive_buffer: Buffer = bytearray(RECEIVE_BUFFER_BYTES)
         #: The shared receive buffer, or a small part of it while memory is short.
-        self.receive_view = memoryview(bytearray(RECEIVE_BUFFER_BYTES))
+        self.receive_view = memoryview(self._receive_buffer)
         #: Bytes of requests that wait for their turn, or are served in several turns.
         self.kept_bytes = 0
-        self._views = (self.receive_view, self.receive_view[:SHORT_RECEIVE_BYTES])
         self.pool = BufferPool()
         self._waiting: deque[Waiting] = deque()
 
@@ -108,9 +108,26 @@ class RequestMemory:
         """Whether these requests take more than ``max_bytes``."""
         return self.used_bytes > self.max_bytes
 
-    def first_size(self, have_bytes: int, need_bytes: int) -> int:
-        """The size of a frame's first buffer, in proportion to what has arrived of it."""
-        return min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes))
+    def begin_frame(self, received: memoryview, start: int, end: int, need_bytes: int) -> Buffer:
+        """Lend a buffer that begins with ``received[start:end]``, the first part of a frame of ``need_bytes``.
+
+        A large frame keeps the receive buffer, and another one takes its place. That saves copying most of a batch.
+        """
+        have_bytes = end - start
+        buffer = self.pool.take(min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes)))
+        if start == 0 and received is self.receive_view and len(buffer) == RECEIVE_BUFFER_BYTES:
+            buffer, self._receive_buffer = self._receive_buffer, buffer
+            self.changed()
+        else:
+            memoryview(buffer)[:have_bytes] = received[start:end]  # assigning to a bytearray would copy twice
+        return buffer
+
+    def end_frame(self, buffer: Buffer) -> None:
+        """Take back the buffer of a handled frame. If it fits, it receives next, since it is in the CPU's cache."""
+        if len(buffer) == RECEIVE_BUFFER_BYTES:
+            buffer, self._receive_buffer = self._receive_buffer, buffer
+        self.pool.give_back(buffer)
+        self.changed()
 
     def keep(self, frame: memoryview) -> memoryview:
         """Keep the bytes of a request that is served in several turns, until `let_go`.
@@ -127,7 +144,8 @@ class RequestMemory:
 
     def changed(self) -> None:
         """Adapt the receive buffer after memory was taken or released."""
-        self.receive_view = self._views[self.is_short]
+        view = memoryview(self._receive_buffer)
+        self.receive_view = view[:SHORT_RECEIVE_BYTES] if self.is_short else view
 
     def wait(self, connection: Waiting) -> None:
         """Resume a connection once there is enough memory."""

@@ -14,7 +14,9 @@ from typing import Any
 import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.reading import only_partition, read_all
 
+from walrusmq.broker.runtime import sockets
 from walrusmq.broker.server.outgoing import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
@@ -89,6 +91,55 @@ def test_frames_can_arrive_in_pieces_of_any_size(tmp_path: Path) -> None:
             for n in range(30):
                 answer = await wire.receive(produce("t", None), 9)
                 assert answer.responses[0].partition_responses[0].base_offset == n
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("value_bytes", [100_000, 900_000, 1_500_000])
+def test_large_frames_of_several_clients_can_overlap(tmp_path: Path, value_bytes: int) -> None:
+    """A large frame keeps the shared receive buffer, and no other client may write to it."""
+
+    async def scenario() -> None:
+        async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
+            await create_topic(one, "t", max_message_bytes="2000000")
+            values = {one: b"1" * value_bytes, other: b"2" * value_bytes}
+            frames = {wire: wire.frame(produce("t", batch_of(value)), 9) for wire, value in values.items()}
+            for wire, frame in frames.items():
+                wire.writer.write(frame[:50_000])
+            await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
+            assert await is_served(node)
+            for wire, frame in frames.items():
+                wire.writer.write(frame[50_000:])
+                assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
+            assert await read_all(one, "t") == list(enumerate(values.values()))
+            assert node.listener.memory.used_bytes == 0
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("socket_bytes", [32_768, 1 << 20])
+@pytest.mark.parametrize("value_bytes", [70_000, 900_000, 5_000_000])
+def test_a_large_frame_and_a_small_one_after_it_arrive_with_any_socket_buffer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, socket_bytes: int, value_bytes: int
+) -> None:
+    """The low-water mark must never wait for more than the client will send, or may send."""
+    monkeypatch.setattr(sockets, "SOCKET_BUFFER_BYTES", socket_bytes)
+
+    async def scenario() -> None:
+        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+            await create_topic(wire, "t", max_message_bytes="6000000")
+            frame = wire.frame(produce("t", batch_of(bytes(value_bytes))), 9)
+            wire.writer.write(frame[:100])
+            await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
+            for piece in (frame[100:-1], frame[-1:]):
+                wire.writer.write(piece)
+                await wire.writer.drain()
+                assert await is_served(node)
+            assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
+            assert (await wire.ask(HELLO, 3)).error_code == 0
+            wire.writer.write(frame[:100])
+            wire.writer.close()
+            await until(lambda: not node.listener.connections)
 
     asyncio.run(scenario())
 
