@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers, scan_verified
-from walrusmq.segments.background import Background
+from walrusmq.segments.background import Background, Pace
 from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.files import Files
 from walrusmq.segments.log.indexes import OffsetIndex
@@ -24,6 +24,8 @@ MAX_OPEN = 256
 """How many segments keep their files open."""
 MAX_RECENT_READS = 4096
 """How many reads are remembered. A consumer that damage has stopped repeats its read, which is then checked."""
+VERIFY_EVERY = 4
+"""Not every repeat is checked, because several groups may simply read the same records."""
 
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and generation."""
@@ -57,7 +59,7 @@ class HeldSegments:
         self._files = files
         self._searches = searches
         self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
-        self._recent_reads: set[tuple[Key, int]] = set()
+        self._recent_reads: Counter[tuple[Key, int]] = Counter()
 
     async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> Stretch:
         """Whole batches, starting with the one that holds `offset`. Empty if there are none at or after it.
@@ -70,10 +72,10 @@ class HeldSegments:
         except OffsetInGap:
             return Stretch(b"", log.facts.end_offset)
         assert region is not None, "one batch is always read"
-        is_repeated = (key, offset) in self._recent_reads
         if len(self._recent_reads) >= MAX_RECENT_READS:
             self._recent_reads.clear()
-        self._recent_reads.add((key, offset))
+        self._recent_reads[key, offset] += 1
+        is_repeated = self._recent_reads[key, offset] % VERIFY_EVERY == 0
         try:
             stretch = await self._searches.run(partial(self._read, region, log.indexes().offsets, is_repeated))
         finally:
@@ -121,7 +123,9 @@ class HeldSegments:
 
         with suppress(DamagedLog):  # consumers get what is there, as they do from the leader's own files
             if is_repeated:
-                next(scan_verified(read, region.position, end))
+                pace = Pace()
+                for _ in scan_verified(read, region.position, end):
+                    pace.step()
             for _, header in scan_headers(read, begin, end):
                 next_offset = header.last_offset + 1
         return Stretch(records, next_offset)

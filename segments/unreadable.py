@@ -74,7 +74,7 @@ def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking
         region.handle.unpin()
     partition.shared.looks_for_unreadable = False
     if not looking.cancelled() and isinstance(damage := looking.exception(), DamagedLog):
-        logger.error("%s is damaged at offset %d, where a consumer reads: %s", partition, offset, damage)
+        logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
         if not partition.is_gone:
             partition.doubt(offset)
         return
@@ -99,8 +99,9 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
     pause = Pace().step
     stops_s = perf_counter() + MAX_LOOK_S
     end, reason = offset, ""
+    batches = scan_verified(read, start, limit)
     try:
-        for position, header in scan_verified(read, start, limit):
+        for position, header in batches:
             records = memoryview(read(header.size_bytes, position))[HEADER_BYTES:]
             why = _why_unreadable(header, records, end, pause)
             if why is None:
@@ -109,6 +110,8 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
             end = header.last_offset + 1
             if perf_counter() > stops_s:
                 break
+        for _ in batches:  # a damaged length further on sends a consumer to a random offset
+            pause()
     except DamagedLog:
         if not reason:
             raise

@@ -328,6 +328,8 @@ class Fetch:
             yield
             if data.error_code:
                 self._context.node.metrics.count_error(FETCH_KEY, data.error_code)
+                if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                    self._check_last_served(wanted)
                 if (
                     data.error_code in ERRORS_WITH_LEADER_HINT
                     and self._context.api_version >= FIRST_VERSION_WITH_LEADERS
@@ -360,12 +362,21 @@ class Fetch:
         if progress is None:
             progress = self._context.prepared[FetchProgress] = FetchProgress()
         if progress.is_stuck((wanted.topic, wanted.index), wanted.fetch_offset):
-            partition = self._partition(wanted)
-            if partition is not None:
-                from walrusmq.segments.unreadable import look_for_unreadable
+            self._check_records(wanted, wanted.fetch_offset)
 
-                with suppress(KafkaError):  # there is nothing left to check
-                    look_for_unreadable(partition, wanted.fetch_offset)
+    def _check_last_served(self, wanted: WantedPartition) -> None:
+        """Check the records that a consumer got before it jumped out of range. Damage may have sent it there."""
+        progress = self._context.prepared.get(FetchProgress)
+        if progress is not None and (offset := progress.last_served((wanted.topic, wanted.index))) is not None:
+            self._check_records(wanted, offset)
+
+    def _check_records(self, wanted: WantedPartition, offset: int) -> None:
+        from walrusmq.segments.unreadable import look_for_unreadable
+
+        partition = self._partition(wanted)
+        if partition is not None:
+            with suppress(KafkaError):  # there is nothing left to check
+                look_for_unreadable(partition, offset)
 
 
 def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:

@@ -31,3 +31,7 @@ class FetchProgress:
             return False
         repeats[key] = repeats.get(key, 0) + 1
         return repeats[key] % REPEATS == 0
+
+    def last_served(self, key: PartitionKey) -> int | None:
+        """The offset of the last fetch that returned records."""
+        return self._offsets.get(key)

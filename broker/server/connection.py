@@ -182,6 +182,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def pause_writing(self) -> None:
         self.outgoing.is_paused = True
+        self._listener.check_unread_soon()
 
     def resume_writing(self) -> None:
         self.outgoing.is_paused = False

@@ -25,7 +25,7 @@ from walrusmq.broker.server.handling import (
     count_errors,
     errors_counted,
 )
-from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES, HeldElements, ShareUsedUp
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
@@ -258,18 +258,27 @@ class Dispatcher:
         """Serve a request of many elements in several turns. The connection's next request waits."""
         slot = connection.outgoing.reserve(len(frame), False)
         kept = connection.memory.keep(frame)
+        elements = HeldElements(connection.memory.elements, connection.peer_host)
 
         async def serve() -> Any:
             try:
                 try:
                     steps = codec(route.request, route.version).decode_in_steps(kept, position)
-                    request, _ = await self._turns.run(steps)
+                    request, _ = await self._turns.run(elements.counting(steps))
                 except MalformedMessage as error:
                     connection.refuse(_malformed(route, error), slot)
                     return NO_ANSWER
+                except ShareUsedUp as error:
+                    connection.refuse(str(error), slot)
+                    return NO_ANSWER
                 outcome = route.long_function(request, context)
-                return await outcome if asyncio.iscoroutine(outcome) else outcome
+                if asyncio.iscoroutine(outcome):
+                    outcome = await outcome
+                if elements.count and type(outcome) is route.response:  # it counts until the response is encoded
+                    return await self._encode_in_turns(route, correlation_id, outcome)
+                return outcome
             finally:
+                elements.release()
                 connection.memory.let_go(kept)
 
         self._run(connection, slot, route, correlation_id, serve())

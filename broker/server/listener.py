@@ -35,6 +35,9 @@ ACCEPT_BACKLOG = 1024
 ACCEPTS_PER_TURN = 32
 #: How often idle connections are closed.
 IDLE_CHECK_S = 1.0
+#: Between those checks, unread responses may exceed max.buffered.bytes by this much. That is checked more often.
+UNREAD_BURST_BYTES = 1 << 27
+UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has left.
 HANG_UP_AFTER_S = 2.0
 #: How long one client's pipelined requests may hold the event loop before others get a turn.
@@ -90,6 +93,7 @@ class Listener:
         self._server: asyncio.Server | None = None
         self._is_empty = asyncio.Event()
         self._idle_task: asyncio.Task[None] | None = None
+        self._unread_timer: asyncio.TimerHandle | None = None
         self._sending: list[Connection] = []
         self._busy: deque[Callable[[], None]] = deque()
         #: How long a connection may handle requests before others have their turn; none while some wait for theirs.
@@ -150,6 +154,8 @@ class Listener:
                 await asyncio.wait_for(self._is_empty.wait(), grace_s)
         for connection in list(self.connections):
             connection.abort()
+        if self._unread_timer is not None:
+            self._unread_timer.cancel()
         for _ in range(ABORT_TURNS):
             if not self.connections:
                 return
@@ -282,7 +288,7 @@ class Listener:
                 self._drop_slowest(now_s)
             self.memory.resume()
             self.memory.pool.shrink()
-            self._drop_unread()
+            self._drop_unread(self.limits.buffered_bytes)
             self._idle.clear()
 
     def _drop_slowest(self, now_s: float) -> None:
@@ -294,10 +300,19 @@ class Listener:
                 told = f"max.buffered.bytes ({self.limits.buffered_bytes}) is used up and its request has stalled"
                 connection.cut_off(told)
 
-    def _drop_unread(self) -> None:
-        """Disconnect clients that don't read their answers, until memory use is within the limit."""
+    def check_unread_soon(self) -> None:
+        """Called when a client's socket is full. Responses could pile up by a gigabyte before the regular check."""
+        if self._unread_timer is None:
+            self._unread_timer = self.loop.call_later(UNREAD_CHECK_S, self._check_unread)
+
+    def _check_unread(self) -> None:
+        self._unread_timer = None
+        self._drop_unread(self.limits.buffered_bytes + UNREAD_BURST_BYTES)
+
+    def _drop_unread(self, max_bytes: int) -> None:
+        """Disconnect clients that don't read their responses, until those take at most this much memory."""
         unread = [connection for connection in self.connections if connection.outgoing.is_sending]
-        excess = sum(connection.outgoing.unsent_bytes for connection in unread) - self.limits.buffered_bytes
+        excess = sum(connection.outgoing.unsent_bytes for connection in unread) - max_bytes
         for connection in sorted(unread, key=lambda each: each.last_request_at):
             if excess <= 0:
                 return

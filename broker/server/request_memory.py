@@ -8,7 +8,10 @@ from __future__ import annotations
 
 from collections import deque
 from mmap import mmap
-from typing import Protocol
+from typing import Protocol, TypeVar
+
+from walrusmq.broker.runtime.shares import Shares
+from walrusmq.broker.runtime.turns import Steps
 
 #: All connections share one receive buffer: its content is handled before anything else is read.
 RECEIVE_BUFFER_BYTES = 1 << 20
@@ -24,7 +27,12 @@ LARGEST_POOLED_BYTES = 1 << 22
 MAX_POOLED_BYTES = 1 << 24
 #: Only Produce requests may be larger: they are neither copied nor read as a whole.
 MAX_OTHER_REQUEST_BYTES = 1 << 23
+#: The limit on decoded elements (topics, partitions, groups) of all long requests. One address gets half of that.
+MAX_HELD_ELEMENTS = 1 << 20
+#: Elements are counted in lots of this size, so a request with fewer is never refused.
+ELEMENTS_PER_LOT = 2048
 
+T = TypeVar("T")
 Buffer = bytearray | mmap
 
 
@@ -75,6 +83,38 @@ class BufferPool:
         self.pooled_bytes -= sum(len(free.pop()) for free in self._free.values() if free)
 
 
+class ShareUsedUp(Exception):
+    """A client address has too many long requests in progress."""
+
+
+class HeldElements:
+    """The decoded elements of one long request. Each may be one byte on the wire, and hundreds in memory."""
+
+    def __init__(self, shares: Shares, host: str) -> None:
+        self._shares = shares
+        self._host = host
+        self.count = 0
+
+    def counting(self, decoding: Steps[T]) -> Steps[T]:
+        """Run a decoder that yields after each element. Raises ShareUsedUp."""
+        while True:
+            try:
+                for _ in range(ELEMENTS_PER_LOT):
+                    yield next(decoding)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            if not self._shares.has_room(self._host, ELEMENTS_PER_LOT):
+                held = self._shares.held_by(self._host)
+                raise ShareUsedUp(f"unanswered requests from its address already list {held} items: send fewer at once")
+            self._shares.take(self._host, ELEMENTS_PER_LOT)
+            self.count += ELEMENTS_PER_LOT
+
+    def release(self) -> None:
+        """Stop counting them, because the request is done."""
+        self._shares.give_back(self._host, self.count)
+
+
 class Waiting(Protocol):
     """A connection that has stopped reading because memory is short."""
 
@@ -86,7 +126,7 @@ class Waiting(Protocol):
 class RequestMemory:
     """Shared by the connections of one listener."""
 
-    __slots__ = ("_receive_buffer", "_waiting", "kept_bytes", "max_bytes", "pool", "receive_view")
+    __slots__ = ("_receive_buffer", "_waiting", "elements", "kept_bytes", "max_bytes", "pool", "receive_view")
 
     def __init__(self, max_bytes: int) -> None:
         self.max_bytes = max_bytes
@@ -96,6 +136,7 @@ class RequestMemory:
         #: Bytes of requests that wait for their turn, or are served in several turns.
         self.kept_bytes = 0
         self.pool = BufferPool()
+        self.elements = Shares(MAX_HELD_ELEMENTS)
         self._waiting: deque[Waiting] = deque()
 
     @property

@@ -42,22 +42,26 @@ def flip(path: Path, position: int) -> None:
         log.write(data)
 
 
-async def damage_first_batch(nodes: Sequence[Node], topic: str, where: str, field: str) -> None:
+async def damage_batch(nodes: Sequence[Node], topic: str, where: str, field: str, offset: int = 0) -> None:
     async with await Wire.to(nodes[0]) as wire:
         await create_topic(wire, topic)
     await until(lambda: all(topic in node.image.topics_by_name for node in nodes))
+    position = 0
+    for _ in range(offset):
+        await put(nodes, topic, b"earlier")
+        position = partition_of(nodes, topic).log.position
     await put(nodes, topic, b"damaged" * 10_000)
     await put(nodes, topic, b"intact")
     path, holder = Path(partition_of(nodes, topic).log.file.path), leading(nodes, topic).node_id
     if where != "open":
         await roll(nodes, topic, holder if where == "sealed" else holder % 3 + 1)
-    flip(path, POSITIONS[field])
+    flip(path, position + POSITIONS[field])
 
 
 @pytest.mark.parametrize("field", POSITIONS)
 async def test_a_consumer_gets_past_the_damage(nodes: Sequence[Node], where: str, field: str) -> None:
     topic = f"{where}-{field}"
-    await damage_first_batch(nodes, topic, where, field)
+    await damage_batch(nodes, topic, where, field)
     found: Found = []
     async with asyncio.timeout(PATIENCE_S), await Wire.to(leading(nodes, topic)) as wire:
         while not found:
@@ -67,7 +71,7 @@ async def test_a_consumer_gets_past_the_damage(nodes: Sequence[Node], where: str
 
 
 async def test_a_search_by_time_gets_past_the_damage(nodes: Sequence[Node], where: str) -> None:
-    await damage_first_batch(nodes, where, where, "length")
+    await damage_batch(nodes, where, where, "length")
     found = None
     async with asyncio.timeout(PATIENCE_S):
         while found is None:
@@ -75,3 +79,16 @@ async def test_a_search_by_time_gets_past_the_damage(nodes: Sequence[Node], wher
                 found = await partition_of(nodes, where).offset_for_timestamp(0)
             await asyncio.sleep(0)
     assert found[1] == 1
+
+
+async def test_damage_in_the_middle_of_a_response_is_repaired(nodes: Sequence[Node], where: str) -> None:
+    """A wrong length sends librdkafka out of range. It then starts over, perhaps on a new connection."""
+    topic = f"{where}-middle"
+    await damage_batch(nodes, topic, where, "length", offset=1)
+    found: Found = []
+    async with asyncio.timeout(PATIENCE_S):
+        while len(found) < 2:
+            async with await Wire.to(leading(nodes, topic)) as wire:
+                found = found_in(only_partition(await wire.ask(fetch(topic, 0, max_wait_ms=100), 12)))
+                await wire.ask(fetch(topic, 1 << 40), 12)
+    assert found == [(0, b"earlier"), (2, b"intact")]

@@ -19,7 +19,7 @@ from walrusmq.broker import node as node_module
 from walrusmq.broker.runtime import sockets
 from walrusmq.broker.server import listener
 from walrusmq.broker.server.outgoing import Outgoing
-from walrusmq.broker.server.request_memory import BufferPool
+from walrusmq.broker.server.request_memory import ELEMENTS_PER_LOT, BufferPool
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
@@ -234,11 +234,40 @@ def test_the_slowest_senders_are_dropped_when_memory_is_short(
     asyncio.run(scenario())
 
 
+def test_long_requests_from_one_address_cannot_fill_the_memory(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    long_poll, at_once = fetch("t", 0, max_wait_ms=60_000), fetch("t", 0, max_wait_ms=0)
+    for request in long_poll, at_once:
+        request.topics[0].partitions *= ELEMENTS_PER_LOT
+
+    async def scenario() -> None:
+        async with running_node(tmp_path) as node, await Wire.to(node) as first, await Wire.to(node) as second:
+            await create_topic(first, "t")
+            elements = node.listener.memory.elements
+            first.send(long_poll, 12)
+            await until(lambda: bool(node.services.waiting_fetches))
+            elements.capacity = 3 * elements.used
+            second.send(at_once, 12)
+            assert await second.is_closed_by_peer()
+            assert any("send fewer at once" in line for line in warnings(caplog))
+            assert elements.has_room("another host", elements.used)
+            async with await Wire.to(node) as third:
+                await third.ask(produce("t", batch_of(b"small requests still work")), 9)
+                assert found_in(only_partition(await first.receive(long_poll, 12)))
+                assert found_in(only_partition(await third.ask(at_once, 12)))
+            assert elements.used == 0
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("check_s", "burst_bytes"), [(0.05, 1 << 30), (3600, 0)], ids=["regular check", "burst"])
 def test_the_oldest_unread_responses_are_dropped_at_the_memory_limit(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, check_s: float, burst_bytes: int
 ) -> None:
     monkeypatch.setattr(sockets, "SOCKET_BUFFER_BYTES", 1 << 14)
-    monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.05)
+    monkeypatch.setattr(listener, "IDLE_CHECK_S", check_s)
+    monkeypatch.setattr(listener, "UNREAD_BURST_BYTES", burst_bytes)
     limit = 1 << 18
 
     async def scenario() -> None:
