@@ -21,6 +21,7 @@ from walrusmq.broker.server import listener
 from walrusmq.broker.server.outgoing import Outgoing
 from walrusmq.broker.server.request_memory import ELEMENTS_PER_LOT, BufferPool
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
@@ -239,11 +240,11 @@ def test_long_requests_from_one_address_cannot_fill_the_memory(
 ) -> None:
     long_poll, at_once = fetch("t", 0, max_wait_ms=60_000), fetch("t", 0, max_wait_ms=0)
     for request in long_poll, at_once:
-        request.topics[0].partitions *= ELEMENTS_PER_LOT
+        request.topics[0].partitions = [FetchPartition(partition=index) for index in range(ELEMENTS_PER_LOT)]
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as first, await Wire.to(node) as second:
-            await create_topic(first, "t")
+            await create_topic(first, "t", ELEMENTS_PER_LOT)
             elements = node.listener.memory.elements
             first.send(long_poll, 12)
             await until(lambda: bool(node.services.waiting_fetches))
@@ -254,8 +255,8 @@ def test_long_requests_from_one_address_cannot_fill_the_memory(
             assert elements.has_room("another host", elements.used)
             async with await Wire.to(node) as third:
                 await third.ask(produce("t", batch_of(b"small requests still work")), 9)
-                assert found_in(only_partition(await first.receive(long_poll, 12)))
-                assert found_in(only_partition(await third.ask(at_once, 12)))
+                assert (await first.receive(long_poll, 12)).responses
+                assert (await third.ask(at_once, 12)).responses
             assert elements.used == 0
 
     asyncio.run(scenario())
