@@ -6,6 +6,7 @@ All calls are made on the event loop's thread, and most are synchronous.
 from __future__ import annotations
 
 import logging
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -35,7 +36,7 @@ from walrusmq.segments.shared import Shared
 logger = logging.getLogger("walrusmq.segments")
 
 
-class PartitionLog:
+class PartitionLog(ABC):
     """Reads, lookups and removals. `Partition` adds appends."""
 
     __slots__ = (
@@ -158,9 +159,9 @@ class PartitionLog:
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
             self.chain.log(place).doubt()
 
+    @abstractmethod
     def _doubt_open_log(self) -> None:
         """Only a sealed log can be repaired, so `Partition` asks for a rollover."""
-        raise NotImplementedError
 
     def watch(self, callback: Callable[[Any], None]) -> None:
         """Call `callback` with the partition each time the high watermark moves, and when the partition goes away."""

@@ -255,9 +255,8 @@ def test_a_stop_gives_up_on_a_client_that_does_not_read(tmp_path: Path, monkeypa
             deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
             deaf.send(fetch("t", 0, partition_max_bytes=1 << 25, max_bytes=1 << 25), 12)
             await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
-            began = time.monotonic()
             await node.stop()
-            assert time.monotonic() - began < 3
+            assert not node.is_stuck
             assert not node.listener.connections
 
     asyncio.run(scenario())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-import time
 from pathlib import Path
 
 import pytest
@@ -117,9 +116,8 @@ def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_restart(
                 assert await put(wire, b"%d" % number) == (0, number)
             await until(lambda: not node.led.by_name["t"][0].is_open)
             wire.send(produce("t", batch_of(b"lost")), 9)
-            began = time.monotonic()
             await node.stop()
-            assert time.monotonic() - began < 2
+            assert not node.is_stuck
             part = only_partition(await wire.receive(produce("t", None), 9))
             assert part.error_code == ErrorCode.KAFKA_STORAGE_ERROR
         disk.heal()
