@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import compileall
 import gc
+import math
 import os
 import signal
 from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -39,6 +41,22 @@ def pytest_configure(config: pytest.Config) -> None:
                 compileall.compile_dir(part.resolve(), quiet=1)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def no_garbage_from_earlier_files() -> None:
+    """Collect it now, or it could close a socket while a test counts them. Scanning the survivors would stall nodes."""
+    gc.collect()
+    gc.freeze()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_slow_writes_by_chance() -> Iterator[None]:
+    """A busy machine can delay any write. A node would then log a warning and move its writes to a thread."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("walrusmq.segments.slow_writes.SLOW_WRITE_S", math.inf)
+        patch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", math.inf)
+        yield
+
+
 @pytest.fixture(scope="session")
 def workshop(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Workshop:
     """Builds each toolchain's programs once for all workers: they share the folder above their own."""
@@ -58,8 +76,3 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             timeout = item.get_closest_marker("timeout")
             weights[item.path] = max(weights[item.path], timeout.args[0] if timeout else 1)
     items.sort(key=lambda item: (weights[item.path] > 0, -weights[item.path]))
-
-
-def pytest_collection_finish() -> None:
-    """Exempt the collected tests from garbage collection. Scanning them would stall the nodes that a test runs."""
-    gc.freeze()

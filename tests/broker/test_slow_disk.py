@@ -19,9 +19,17 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments import slow_writes
 from walrusmq.segments.files import Buffer, OsFiles
+from walrusmq.segments.partition import SLOW_WRITE_S
 
 VERSION = 12
 STALL_S = 0.2
+
+
+@pytest.fixture(autouse=True)
+def slow_writes_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Restore the real threshold, which conftest.py turns off."""
+    monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", SLOW_WRITE_S)
+    monkeypatch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", SLOW_WRITE_S)
 
 
 class StallingFiles(OsFiles):

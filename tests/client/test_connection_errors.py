@@ -30,8 +30,9 @@ async def server(*answers: bytes, closes: bool = True) -> AsyncIterator[str]:
             await reader.read(1 << 16)
             writer.write(answer)
         await reader.read(1 << 16)
-        if closes:
-            writer.close()
+        if not closes:
+            await reader.read()
+        writer.close()
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as listening:
         yield "{}:{}".format(*listening.sockets[0].getsockname())

@@ -35,6 +35,12 @@ from walrusmq.segments.log_config import LogConfig, TimestampType
 from walrusmq.segments.partition import Partition
 
 
+@pytest.fixture(autouse=True)
+def turns_never_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests count turns of the loop, so a busy machine must not cut one short."""
+    monkeypatch.setattr("walrusmq.segments.append_queue.MAX_TURN_S", 3600)
+
+
 def be_slow(partition: Partition) -> None:
     partition.shared.slow_writes.note(partition, 1.0)
 
@@ -65,6 +71,7 @@ async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     assert await offset(send(store, other, "c")) == 2
     assert store.counters.slow_writes == 3, "the thread counts too"
     monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
+    await until(lambda: not store.appends._lines)
     assert send(store, other, "d").done(), "no write was slow for a while"
     await store.stop()
 

@@ -10,9 +10,13 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-@coroutine
-def cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+async def cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> T:
     """Await ``work``, and cancel the task at its ``suspension``-th wait (from 1). Return the result if it finishes."""
+    return await _cancelled_at(suspension, work)  # from Python 3.12 on, a task can't run a generator
+
+
+@coroutine
+def _cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
     steps = work.__await__()
     count = 0
     go_on = steps.__next__

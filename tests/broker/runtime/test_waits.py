@@ -75,6 +75,8 @@ def test_alarms_ring_in_deadline_order() -> None:
 
 
 def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(waits, "TURN_S", 3600)
+
     async def scenario() -> None:
         loop = asyncio.get_running_loop()
         bench = Bench()
@@ -177,7 +179,7 @@ def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
     asyncio.run(scenario())
 
 
-def test_groups_that_come_and_go_leave_nothing_behind() -> None:
+def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
         bench = Bench()
         for number in range(10 * LEAST_TO_CLEAR):
@@ -187,6 +189,7 @@ def test_groups_that_come_and_go_leave_nothing_behind() -> None:
             bench.alarms.arm("stays", bench.now_ms + 1_000_000 - number)
         assert len(bench.alarms._heap) <= LEAST_TO_CLEAR + 2
         bench.now_ms += 1_000_000
+        monkeypatch.setattr(waits, "TURN_S", 3600)
         bench.alarms._time_is_up()
         assert bench.rung == ["stays"]
         bench.alarms.stop()
