@@ -246,6 +246,12 @@ class ClusterImage:
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
         """Like `load`, in steps. The image is unchanged until the last step."""
         decoded = yield from decode_image(snapshot)
+        led_counts: Counter[int] = Counter()
+        sealed_segment_count = 0
+        for topic in decoded.topics:
+            led_counts.update(partition.open.leader for partition in topic.partitions)
+            sealed_segment_count += sum(len(partition.sealed) for partition in topic.partitions)
+            yield
         self._shared = decoded.shared
         self.applied_index = decoded.applied_index
         self.feature_level = decoded.feature_level
@@ -256,10 +262,9 @@ class ClusterImage:
         self.topics = {topic.id: topic for topic in decoded.topics}
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
         self.node_configs = decoded.node_configs
-        partitions = [partition for topic in decoded.topics for partition in topic.partitions]
-        self.partition_count = len(partitions)
-        self.sealed_segment_count = sum(len(partition.sealed) for partition in partitions)
-        self.led_counts = Counter(partition.open.leader for partition in partitions)
+        self.partition_count = led_counts.total()
+        self.sealed_segment_count = sealed_segment_count
+        self.led_counts = led_counts
 
     def check(self) -> None:
         """Raise AssertionError, saying what and where, if the image contradicts itself."""

@@ -218,7 +218,9 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
         return shared.setdefault(wanted, wanted)
 
     partitions = []
-    for each in saved.partitions:
+    saved.partitions.reverse()
+    while saved.partitions:
+        each = saved.partitions.pop()  # freeing them all at the end would hold the loop
         sealed = [
             SealedSegment(
                 segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,
