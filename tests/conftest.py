@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import compileall
+import fcntl
 import gc
 import math
 import os
 import signal
+import sys
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -35,10 +37,21 @@ gc.set_threshold(YOUNG_OBJECTS)
 def pytest_configure(config: pytest.Config) -> None:
     """Compile the sources once. Without that, hundreds of brokers would do it where Python may not write bytecode."""
     signal.signal(signal.SIGINT, signal.default_int_handler)  # in a background job, children would ignore Ctrl-C
+    sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():
             if part.is_dir():
                 compileall.compile_dir(part.resolve(), quiet=1)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let one worker at a time collect a file. The first rewrites its asserts, and the others load the bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.fixture(scope="module", autouse=True)

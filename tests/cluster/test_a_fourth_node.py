@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from itertools import pairwise
+from itertools import cycle, islice, pairwise
 from pathlib import Path
 from typing import Any
 
@@ -49,8 +49,9 @@ def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
     return number
 
 
+@pytest.mark.parametrize("nodes_per_client", [1, pytest.param(4, marks=pytest.mark.soak)])
 def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole_topic(
-    tmp_path: Path, workshop: Workshop
+    tmp_path: Path, workshop: Workshop, nodes_per_client: int
 ) -> None:
     with cluster(tmp_path, 3) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
@@ -67,11 +68,12 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
         since = [leader for segment, leader in four.items() if int(segment) >= len(three)]
         assert all(RING_OF_4[last] == following for last, following in pairwise(since))
         assert since.count(4) >= 2
+        entry_points = cycle(nodes.nodes.values())
         for name, client in CLIENTS.items():
             try:
                 command = workshop.command(client)
             except NotHere:
                 continue  # the compatibility table reports missing clients
-            for node in nodes.nodes.values():
+            for node in islice(entry_points, nodes_per_client):
                 outcome = measured(command, node.bootstrap, "read", "logs", str(count))
                 assert outcome.verdict is Verdict.PASS, f"{name} through {node.bootstrap}: {outcome.remark}"
