@@ -7,7 +7,8 @@ import gc
 import json
 import socket
 import struct
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from time import thread_time
 from typing import Any
@@ -74,6 +75,16 @@ def _no_garbage_collection() -> Iterator[None]:
     gc.enable()
 
 
+async def tries_s(attempt: Callable[[], Awaitable[Any]]) -> list[float]:
+    """The longest turn of each try, up to the first that is short enough."""
+    times_s = []
+    for _ in range(TRIES):
+        times_s.append(await longest_turn_s(attempt()))
+        if times_s[-1] <= LONGEST_TURN_S:
+            break
+    return times_s
+
+
 async def longest_turn_s(asking: Awaitable[Any]) -> float:
     """Await something, and return the longest loop iteration in that time."""
     loop = asyncio.get_running_loop()
@@ -95,11 +106,8 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None
                 api = API_BY_KEY[key]
                 for array, request in requests.of(key, api.max_version):
                     frame = wire.frame(request, api.max_version)
-                    for _ in range(TRIES):
-                        longest_s = await longest_turn_s(asyncio.to_thread(ask, getattr(node, port), frame))
-                        if longest_s <= LONGEST_TURN_S:
-                            break
-                    else:
+                    longest_s = min(await tries_s(partial(asyncio.to_thread, ask, getattr(node, port), frame)))
+                    if longest_s > LONGEST_TURN_S:
                         too_long[f"{api.name}.{array}"] = round(longest_s * 1000)
         return too_long
 
@@ -124,14 +132,12 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
                 "fetch": wire.frame(fetch("t", 0), 12),
                 "join": wire.frame(join, 3),
             }
-            longest_s = {}
-            for name, frame in frames.items():
-                for _ in range(TRIES):
-                    longest_s[name] = await longest_turn_s(asyncio.to_thread(ask, getattr(node, port), frame))
-                    if longest_s[name] <= LONGEST_TURN_S:
-                        break
-            assert node.led.find("t", 0, -1).log_end_offset > 0
-            return longest_s
+            tries = {
+                name: await tries_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
+                for name, frame in frames.items()
+            }
+            assert node.led.find("t", 0, -1).log_end_offset == len(tries["produce"])
+            return {name: min(times_s) for name, times_s in tries.items()}
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         longest_s = runner.run(scenario())
@@ -143,7 +149,7 @@ def test_showing_a_highly_compressed_batch_does_not_block_the_event_loop(tmp_pat
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
             await wire.ask(produce("t", batch_of(bytes(LONG_BATCH_BYTES), codec=Codec.LZ4)), 9)
-            asking = [await longest_turn_s(get(node, "/records?topic=t")) for _ in range(TRIES)]
+            asking = await tries_s(partial(get, node, "/records?topic=t"))
             status, _, body = await get(node, "/records?topic=t")
             assert status == 200
             assert len(json.loads(body)) == 1
