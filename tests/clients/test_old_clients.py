@@ -6,13 +6,13 @@ import os
 import shutil
 import subprocess
 import sys
-import venv
 from pathlib import Path
 
 import pytest
 from support.broker_process import BrokerProcess
 from support.confluent import consume
 from support.samples import Received, Sample
+from uv import find_uv_bin
 
 INSTALL_TIMEOUT_S = 240
 RUN_TIMEOUT_S = 90
@@ -96,15 +96,9 @@ def working_python(*versions: str) -> str | None:
 
 def old_environment(folder: Path, python: str, requirement: str) -> str:
     """The interpreter of a new environment with ``requirement``; skips where that can't be installed."""
-    if python == sys.executable:
-        venv.create(folder, with_pip=False)
-    else:
-        subprocess.run([python, "-m", "venv", "--without-pip", str(folder)], check=True, timeout=INSTALL_TIMEOUT_S)
+    subprocess.run([python, "-m", "venv", "--without-pip", str(folder)], check=True, timeout=INSTALL_TIMEOUT_S)
     interpreter = str(folder / "bin" / "python")
-    installer = [sys.executable, "-m", "pip", "--python", interpreter, "install", "--quiet", "--only-binary=:all:"]
-    if python != sys.executable:  # current pip doesn't support such an old interpreter, so use the bundled one
-        subprocess.run([interpreter, "-m", "ensurepip"], check=True, capture_output=True, timeout=INSTALL_TIMEOUT_S)
-        installer = [interpreter, "-m", "pip", "install", "--quiet", "--only-binary=:all:"]
+    installer = [find_uv_bin(), "pip", "install", "--python", interpreter, "--quiet", "--only-binary=:all:"]
     done = subprocess.run([*installer, requirement], capture_output=True, timeout=INSTALL_TIMEOUT_S, check=False)
     if done.returncode:
         pytest.skip(f"{requirement} has no build for {python}: {done.stderr.decode().splitlines()[-1]}")
@@ -132,7 +126,7 @@ def test_kafka_python_from_2020(broker: BrokerProcess, topic: str, tmp_path: Pat
 
 @pytest.mark.usefixtures("rolls_over")
 def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
-    python = working_python("3.8", "3.9", "3.7")
+    python = working_python("3.9", "3.8")
     if python is None:
         pytest.skip("confluent-kafka 1.6 has builds for Python 3.9 and older only, and none is here")
     interpreter = old_environment(tmp_path / "venv", python, "confluent-kafka==1.6.1")

@@ -169,12 +169,16 @@ def test_controllers_hand_over_and_leave_until_one_node_remains(tmp_path: Path) 
         assert "declaring node" not in nodes.nodes[last].log_text()
 
 
-def test_a_dead_node_cannot_be_removed_while_it_holds_the_only_copy_of_a_partition(tmp_path: Path) -> None:
+def test_a_removal_is_refused_if_it_would_lose_the_majority_or_a_partition(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         create(nodes, "orders", 3)
         nodes.nodes[3].kill()
         eventually(lambda: is_dead(nodes, 3, 1))
+        refused = remove(nodes, 2, 1)
+        assert refused.returncode == 1
+        assert "that leaves no majority" in refused.stderr
+        assert members(nodes, 1)[2] == {1, 2, 3}
         refused = remove(nodes, 3, 2)
         assert refused.returncode == 1
         assert "node 3 holds the only copy of 1 partition: orders-" in refused.stderr
@@ -183,17 +187,6 @@ def test_a_dead_node_cannot_be_removed_while_it_holds_the_only_copy_of_a_partiti
         admin.delete_topics(["orders"], operation_timeout=15)["orders"].result(30)
         assert remove(nodes, 3, 2).returncode == 0
         assert members(nodes, 1) == [{1, 2}] * 3
-
-
-def test_a_removal_that_would_leave_no_majority_is_refused(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
-        eventually(lambda: all_vote(nodes, 1))
-        nodes.nodes[2].kill()
-        eventually(lambda: is_dead(nodes, 2, 1))
-        refused = remove(nodes, 3, 1)
-        assert refused.returncode == 1
-        assert "that leaves no majority" in refused.stderr
-        assert members(nodes, 1)[2] == {1, 2, 3}
 
 
 def test_a_node_that_was_cut_off_learns_of_its_removal_from_the_others(tmp_path: Path) -> None:

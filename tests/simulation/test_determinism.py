@@ -38,22 +38,27 @@ def digests_in_process(hash_seed: str) -> list[str]:
     return subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout.split()
 
 
-def test_the_same_seed_gives_the_same_trace() -> None:
-    assert [digest(seed) for seed in SEEDS] == [digest(seed) for seed in SEEDS]
-    assert digest(SEEDS[0]) != digest(SEEDS[1])
+@pytest.fixture(scope="module")
+def digests() -> list[str]:
+    """The digests of a first run, which the tests compare theirs with."""
+    return [digest(seed) for seed in SEEDS]
 
 
-def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
-    here = [digest(seed) for seed in SEEDS]
-    assert digests_in_process("0") == here
-    assert digests_in_process("4711") == here
+def test_the_same_seed_gives_the_same_trace(digests: list[str]) -> None:
+    assert [digest(seed) for seed in SEEDS] == digests
+    assert len(set(digests)) == len(SEEDS)
 
 
-def test_printing_a_trace_does_not_change_it() -> None:
+def test_the_trace_does_not_depend_on_the_hash_seed(digests: list[str]) -> None:
+    assert digests_in_process("0") == digests
+    assert digests_in_process("4711") == digests
+
+
+def test_printing_a_trace_does_not_change_it(digests: list[str]) -> None:
     lines: list[str] = []
     world = World(SEEDS[0], show=lines.append)
     world.run()
-    assert world.trace.digest() == digest(SEEDS[0])
+    assert world.trace.digest() == digests[0]
     assert len(lines) > 1_000
 
 
