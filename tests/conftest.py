@@ -1,4 +1,4 @@
-"""Shared by all tests: their order, the settings of Hypothesis, and client programs in other languages."""
+"""Shared by all tests: their order, their random seeds, and client programs in other languages."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import fcntl
 import gc
 import math
 import os
+import random
 import signal
 import sys
 from collections import defaultdict
@@ -68,6 +69,14 @@ def no_slow_writes_by_chance() -> Iterator[None]:
         patch.setattr("walrusmq.segments.slow_writes.SLOW_WRITE_S", math.inf)
         patch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", math.inf)
         yield
+
+
+@pytest.fixture
+def chance(request: pytest.FixtureRequest) -> random.Random:
+    """Random numbers that are the same in every run. A soak test gets a new seed, which is printed if it fails."""
+    seed = random.getrandbits(32) if request.node.get_closest_marker("soak") else 1
+    print(f"seed {seed}")
+    return random.Random(seed)
 
 
 @pytest.fixture(scope="session")

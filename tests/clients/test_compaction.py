@@ -111,10 +111,9 @@ def compacted_topic(broker: BrokerProcess) -> str:
 
 
 @pytest.mark.parametrize("kills", [KILLS, pytest.param(SOAK_KILLS, marks=pytest.mark.soak)])
-def test_the_last_value_of_every_key_survives_kills_at_random_moments(start_broker: StartBroker, kills: int) -> None:
-    seed = time.time_ns()
-    print(f"seed {seed}")
-    chance = random.Random(seed)
+def test_the_last_value_of_every_key_survives_kills_at_random_moments(
+    start_broker: StartBroker, kills: int, chance: random.Random
+) -> None:
     broker = start_broker(QUICK)
     topic = compacted_topic(broker)
     producer = KeyedProducer(broker.bootstrap, topic, chance)

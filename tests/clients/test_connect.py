@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 import time
 import urllib.error
@@ -16,7 +15,7 @@ from typing import Any
 import pytest
 from clients.compat.programs import Client, NotHere, Workshop
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
-from support.broker_process import BrokerProcess, StartBroker
+from support.broker_process import BrokerProcess, StartBroker, free_address
 from support.confluent import consume, end_offset
 
 #: A worker takes a few seconds to start, then waits for the killed worker's session to expire.
@@ -38,17 +37,11 @@ def command(workshop: Workshop) -> list[str]:
         pytest.skip(str(reason))
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        port: int = server.getsockname()[1]
-        return port
-
-
 class Worker:
     """A client of a worker's REST API."""
 
-    def __init__(self, port: int) -> None:
-        self._address = f"http://127.0.0.1:{port}/"
+    def __init__(self, address: str) -> None:
+        self._address = f"http://{address}/"
 
     def ask(self, path: str, body: Any = None) -> Any:
         """GET the path, or PUT ``body`` to it. Return None on an HTTP or connection error."""
@@ -79,7 +72,7 @@ class Worker:
 @contextmanager
 def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path) -> Iterator[Worker]:
     """Run a worker, and kill it on exit."""
-    port = free_port()
+    address = free_address()
     settings = {
         "bootstrap.servers": broker.bootstrap,
         "group.id": "connect",
@@ -87,7 +80,8 @@ def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path) -> Ite
         "heartbeat.interval.ms": 1000,
         "scheduled.rebalance.max.delay.ms": 0,
         "offset.flush.interval.ms": 200,
-        "listeners": f"http://127.0.0.1:{port}",
+        "listeners": f"http://{address}",
+        "plugin.discovery": "service_load",  # by default, the worker scans every class of every jar
         "config.storage.topic": INTERNAL[0],
         "offset.storage.topic": INTERNAL[1],
         "status.storage.topic": INTERNAL[2],
@@ -99,7 +93,7 @@ def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path) -> Ite
     with (folder / "worker.log").open("ab") as log:
         process = subprocess.Popen([*command, str(properties)], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
-        yield Worker(port)
+        yield Worker(address)
     finally:
         process.kill()
         process.wait(PATIENCE_S)

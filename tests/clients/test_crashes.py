@@ -61,14 +61,6 @@ def check_all_there(broker: BrokerProcess, topic: str, producer: NumberingProduc
     ]
 
 
-@pytest.fixture
-def chance(request: pytest.FixtureRequest) -> random.Random:
-    """A random generator whose seed is printed on failure."""
-    seed = time.time_ns()
-    print(f"seed {seed}")
-    return random.Random(seed)
-
-
 @pytest.mark.parametrize("kills", [12, pytest.param(100, marks=pytest.mark.soak)])
 def test_kills_neither_lose_nor_duplicate_idempotent_records(
     start_broker: StartBroker, chance: random.Random, kills: int

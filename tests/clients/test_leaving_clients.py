@@ -142,7 +142,7 @@ def test_abrupt_disconnects_do_not_affect_other_clients(start_broker: StartBroke
 
 
 @pytest.mark.soak
-def test_thousands_of_abrupt_disconnects_do_not_affect_other_clients(start_broker: StartBroker) -> None:
-    seed = time.time_ns() % 1_000_000
-    print(f"seed {seed}")
-    run(start_broker(), 2_000, seed)
+def test_thousands_of_abrupt_disconnects_do_not_affect_other_clients(
+    start_broker: StartBroker, chance: random.Random
+) -> None:
+    run(start_broker(), 2_000, seed=chance.randrange(1_000_000))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import random
 import time
+from typing import NamedTuple
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
@@ -12,7 +12,23 @@ from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
 from support.confluent import end_offset, produce
 from support.samples import Sample
 
-LIVES = 6
+
+class Life(NamedTuple):
+    """One incarnation of the topic: how many records it gets, and when the broker is killed."""
+
+    records: int
+    kill_before_delete: bool = False
+    kill_after_delete: bool = False
+
+
+#: Every combination of kills. The last life only checks what the one before it left behind.
+LIVES = (
+    Life(30),
+    Life(7, kill_before_delete=True),
+    Life(12, kill_after_delete=True),
+    Life(5, kill_before_delete=True, kill_after_delete=True),
+    Life(1),
+)
 TOPIC = "again"
 GONE = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.UNKNOWN_TOPIC_ID)
 
@@ -76,25 +92,21 @@ class Lasting:
 
 
 def test_a_recreated_topic_never_shows_old_records(start_broker: StartBroker) -> None:
-    seed = time.time_ns()
-    print(f"seed {seed}")
-    chance = random.Random(seed)
     broker = start_broker()
     admin = AdminClient({"bootstrap.servers": broker.bootstrap, "reconnect.backoff.max.ms": 100})
     lasting = Lasting(broker)
-    for life in range(LIVES):
+    for life, (count, kill_before_delete, kill_after_delete) in enumerate(LIVES):
         make(admin)
         assert end_offset(broker.bootstrap, TOPIC) == 0
         assert read(broker.bootstrap) == []
-        count = chance.randint(1, 30)
         produce(broker.bootstrap, TOPIC, [Sample(None, b"life %d" % life, ())] * count, enable_idempotence=True)
         lasting.sees_nothing_older_than(life)
-        if chance.random() < 0.5:
+        if kill_before_delete:
             broker.kill()
             broker.start()
         assert read(broker.bootstrap) == [b"life %d" % life] * count
         delete(admin)
-        if chance.random() < 0.5:
+        if kill_after_delete:
             broker.kill()
             broker.start()
     lasting.close()

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import re
 import shutil
-import socket
 import subprocess
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import docker
 import pytest
 import yaml
 from docker.models.containers import Container
+from support.broker_process import free_port
 from support.containers import run, wait_for_series
 
 from benchmarks.containers import CheckedTraffic
@@ -33,9 +32,8 @@ def program() -> list[str]:
 
 
 def with_free_ports(text: str) -> str:
-    with ExitStack() as stack:
-        free = {port: stack.enter_context(socket.create_server(("", 0))) for port in set(HOST_PORT.findall(text))}
-        return HOST_PORT.sub(lambda port: str(free[port[0]].getsockname()[1]), text)
+    free = {port: str(free_port()) for port in set(HOST_PORT.findall(text))}
+    return HOST_PORT.sub(lambda port: free[port[0]], text)
 
 
 @pytest.fixture

@@ -36,13 +36,18 @@ def _own_ports() -> Iterator[int]:
 _PORTS = _own_ports()
 
 
-def free_address() -> str:
-    """A loopback address that nothing listens on."""
+def free_port() -> int:
+    """A port that nothing listens on. Unlike one that the system picks, it stays free until the test uses it."""
     for port in itertools.islice(_PORTS, MAX_TRIED_PORTS):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
-            return f"127.0.0.1:{port}"
+            return port
     raise AssertionError(f"none of {MAX_TRIED_PORTS} ports is free")
+
+
+def free_address() -> str:
+    """A loopback address with a free port."""
+    return f"127.0.0.1:{free_port()}"
 
 
 def installed_command() -> list[str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
+from support.broker_process import free_address
 from support.embedded import PATIENCE_S, Wire, batch_of, produce, running_node, until
 
 from walrusmq.broker.cluster.multi_node import MultiNode
@@ -41,11 +42,17 @@ def is_settled(node: Node) -> bool:
 async def three_nodes(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Node, Node]]:
     """Nodes 1 to 3. The first is the controller; all vote. ``given`` are their settings, as for `running_node`."""
     async with AsyncExitStack() as stack:
-        one = await stack.enter_async_context(running_node(folder / "1", **given))
+
+        async def start(name: str, **own: str) -> Node:
+            """The internal port stays free after the node stops, so a test can restart it there."""
+            settings = {"internal_listen": free_address(), **given, **own}
+            return await stack.enter_async_context(running_node(folder / name, **settings))
+
+        one = await start("1")
         assert one.internal_address is not None
         join = "{}:{}".format(*one.internal_address)
-        two = await stack.enter_async_context(running_node(folder / "2", join=join, **given))
-        three = await stack.enter_async_context(running_node(folder / "3", join=join, **given))
+        two = await start("2", join=join)
+        three = await start("3", join=join)
         await until(lambda: all(voters(node) == {1, 2, 3} and is_settled(node) for node in (one, two, three)))
         yield one, two, three
 

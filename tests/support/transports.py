@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from support.broker_process import free_port
 from support.hellos import identity
 from support.waiting import until
 
@@ -51,7 +52,7 @@ class Node:
         self.requests: list[tuple[Any, Peer]] = []
         self.events: list[tuple[str, int]] = []
         self.answer: Callable[[Any, Peer], Any] = default_answer
-        self.address = Address("127.0.0.1", 0)
+        self.address = Address("127.0.0.1", free_port())
         self._peers: dict[int, Address] = {}
         self._me = me or identity(node_id)
         self._secret = None if secret is None else Secret(secret)

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
+from support.broker_process import free_address
 from support.embedded import PATIENCE_S, Wire, batch_of, fetch, produce, running_node, until
 from support.embedded_clusters import voters
 from support.reading import only_partition
@@ -32,7 +33,8 @@ async def run_five(folder: Path) -> dict[int, str]:
         nodes: list[Node] = []
         for node_id in EVERYBODY:
             join = {"join": "{}:{}".format(*(nodes[0].internal_address or ()))} if nodes else {}
-            nodes.append(await stack.enter_async_context(running_node(folder / str(node_id), **join)))
+            starting = running_node(folder / str(node_id), internal_listen=free_address(), **join)
+            nodes.append(await stack.enter_async_context(starting))
         await until(lambda: all(voters(node) == set(EVERYBODY) for node in nodes))
         for node_id in EVERYBODY:
             partitions = [NewPartition(assigned=[node_id])]

@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from support.broker_process import free_address
 from support.embedded import Wire, running_node, until
 from support.embedded_clusters import members, three_nodes, voters
 
@@ -123,7 +124,8 @@ def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
     async def scenario() -> None:
         async with running_node(tmp_path / "1") as one:
             join = "{}:{}".format(*(one.internal_address or ()))
-            async with running_node(tmp_path / "2", join=join) as two:
+            there = free_address()
+            async with running_node(tmp_path / "2", join=join, internal_listen=there) as two:
                 await one.log.change_members(PromoteLearners((2,)))
                 await until(lambda: voters(two) == {1, 2})
                 with monkeypatch.context() as patched:
@@ -132,7 +134,6 @@ def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
                     await until(lambda: bool(two.unready_reasons()))
                     await two.stop()
                     await until(lambda: one.log.leader == NOBODY)
-            there = "{}:{}".format(*(two.internal_address or ()))
             with pytest.raises(RemovedFromCluster):
                 async with running_node(tmp_path / "2", internal_listen=there):
                     raise AssertionError("it serves")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import logging
-import socket
 from collections.abc import Coroutine
 from itertools import pairwise
 from typing import Any, NoReturn
@@ -68,11 +67,8 @@ def test_a_peer_that_restarts_is_reached_again() -> None:
 def test_a_node_that_starts_later_is_found() -> None:
     async def story() -> None:
         one, other = await Node(1).start(), Node(2)
-        with socket.create_server(("127.0.0.1", 0)) as reserved:
-            free = Address(*reserved.getsockname())
-        one.transport.set_peers({2: free})
+        one.transport.set_peers({2: other.address})
         await until(lambda: one.transport._links[2][Purpose.CONTROL]._logged)
-        other.transport = other._make(free)
         await other.start()
         await until(lambda: one.transport.is_up(2))
         await stop_all([one, other])
