@@ -6,6 +6,7 @@ import asyncio
 import gc
 import os
 import socket
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -196,3 +197,17 @@ def test_a_stopped_broker_starts_again_empty() -> None:
             broker.start()
     with broker:
         assert broker.records("greetings") == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a broker reserve its ports")
+def test_a_killed_broker_refuses_connections_but_keeps_its_ports() -> None:
+    """Otherwise the system could give them to the broker of a parallel test."""
+    with Broker() as broker:
+        broker.kill()
+        for port in (broker.port, int(broker.internal_address.rpartition(":")[2])):
+            with socket.socket() as other, pytest.raises(OSError, match="Address already in use"):
+                other.bind(("127.0.0.1", port))
+            with socket.socket() as client, pytest.raises(ConnectionRefusedError):
+                client.connect(("127.0.0.1", port))
+        broker.restart()
+        broker.create_topic("orders")

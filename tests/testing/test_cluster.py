@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from confluent_kafka import Consumer, Producer
-from support.broker_process import free_address
+from support.broker_process import free_port
 
 from walrusmq.testing import Cluster
 
@@ -52,7 +52,7 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
 
 
 def test_ports_are_honoured() -> None:
-    ports = [int(free_address().rpartition(":")[2]) for _ in range(3)]
+    ports = [free_port() for _ in range(3)]
     with Cluster(nodes=3, ports=ports) as cluster:
         assert cluster.bootstrap_servers == ",".join(f"127.0.0.1:{port}" for port in ports)
         cluster.create_topic("orders", partitions=PARTITIONS)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import sys
 import tempfile
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
@@ -63,6 +65,7 @@ class Broker(Contents):
         self._disk = TemporaryDisk()
         self._addresses: dict[str, str] = {}
         """The addresses that its listeners bound. A restart reuses them."""
+        self._reserved: list[socket.socket] = []
         self._plan = FaultPlan()
         self.clock = Clock()
         """The broker's clock: ``broker.clock.advance(days=8)``."""
@@ -113,6 +116,8 @@ class Broker(Contents):
         self._thread.resume()
         self._thread.submit(self._end(Node.kill)).result()
         self._thread.stop()
+        while self._reserved:
+            self._reserved.pop().close()
         self._folder.cleanup()
         self._thread = self._folder = None
         self._addresses = {}
@@ -287,7 +292,8 @@ class Broker(Contents):
 
     async def _begin(self, folder: str) -> None:
         self._disk = TemporaryDisk()
-        settings = Settings.load({**self._settings, **self._addresses, "data.dir": folder})
+        addresses = self._addresses or self._reserve_addresses()
+        settings = Settings.load({**self._settings, **addresses, "data.dir": folder})
         node = Node(settings, files=self._disk, clock=self.clock, new_route=self._plan.new_route)
         await node.start()
         assert node.internal_address is not None, "a running node has an internal listener"
@@ -296,6 +302,21 @@ class Broker(Contents):
             "internal.listen": "{}:{}".format(*node.internal_address),
         }
         self._node = node
+
+    def _reserve_addresses(self) -> dict[str, str]:
+        """Pick free ports and hold them until ``stop``, so that no other test gets them while this broker is down.
+
+        A socket that is bound but doesn't listen holds a port. Only Linux lets the node listen there at the same time.
+        """
+        addresses: dict[str, str] = {}
+        for name in ("listen", "internal.listen"):
+            if sys.platform == "linux" and self._settings[name] == DEFAULTS[name]:
+                holder = socket.socket()
+                self._reserved.append(holder)
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                holder.bind(("127.0.0.1", 0))
+                addresses[name] = "{}:{}".format(*holder.getsockname())
+        return addresses
 
     async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
         """Stop or kill the node, if there is one, and return once its files are closed."""
