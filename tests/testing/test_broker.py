@@ -8,6 +8,7 @@ import os
 import socket
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -19,8 +20,10 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from freezegun import freeze_time
 from kafka import KafkaProducer
+from support.broker_process import free_port
 from support.leftovers import Belongings
 
+from walrusmq.broker.node import Node
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.client import BrokerError
 from walrusmq.testing import Broker, Record
@@ -124,10 +127,12 @@ def test_long_polls_time_out_while_time_is_frozen() -> None:
 
 
 def test_a_given_port_is_used_and_a_port_in_use_is_reported() -> None:
-    with Broker() as first:
-        port = first.port
-        with pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{port} .* by process {os.getpid()} "):
-            Broker(port=port).start()
+    port = free_port()
+    with (
+        Broker(port=port),
+        pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{port} .* by process {os.getpid()} "),
+    ):
+        Broker(port=port).start()
     with Broker(port=port) as second:
         assert second.bootstrap_servers == f"127.0.0.1:{port}"
         produce(second, "greetings", "hello")
@@ -211,3 +216,28 @@ def test_a_killed_broker_refuses_connections_but_keeps_its_ports() -> None:
                 client.connect(("127.0.0.1", port))
         broker.restart()
         broker.create_topic("orders")
+
+
+def test_a_cancelled_start_leaves_nothing_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_half_started, is_closed = threading.Event(), threading.Event()
+
+    async def close_slowly() -> None:
+        await asyncio.sleep(0.1)
+        is_closed.set()
+
+    async def hang(node: Node) -> None:
+        node._opened.push_async_callback(close_slowly)
+        is_half_started.set()
+        await asyncio.Future()
+
+    async def scenario() -> None:
+        starting = asyncio.create_task(Broker().__aenter__())
+        assert await asyncio.to_thread(is_half_started.wait, TIMEOUT_S)
+        starting.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await starting
+        assert is_closed.is_set(), "the folder was removed before the node had closed its parts"
+
+    with nothing_left_behind(tmp_path, monkeypatch):
+        monkeypatch.setattr(Node, "_end_draining", hang)  # by then, its logs and ports are open
+        asyncio.run(scenario())

@@ -61,6 +61,7 @@ class Broker(Contents):
         self._asserts_faults_used = assert_faults_used
         self._thread: LoopThread | None = None
         self._node: Node | None = None
+        self._starting: asyncio.Task[None] | None = None
         self._folder: tempfile.TemporaryDirectory[str] | None = None
         self._disk = TemporaryDisk()
         self._addresses: dict[str, str] = {}
@@ -291,6 +292,7 @@ class Broker(Contents):
         return self._thread.submit(self._begin(self._folder.name))
 
     async def _begin(self, folder: str) -> None:
+        self._starting = asyncio.current_task()
         self._disk = TemporaryDisk()
         addresses = self._addresses or self._reserve_addresses()
         settings = Settings.load({**self._settings, **addresses, "data.dir": folder})
@@ -321,6 +323,10 @@ class Broker(Contents):
     async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
         """Stop or kill the node, if there is one, and return once its files are closed."""
         self._plan.end_delays()
+        if self._starting is not None and not self._starting.done():  # the start was interrupted: let it clean up
+            if not self._starting.cancelling():
+                self._starting.cancel()
+            await asyncio.wait([self._starting])
         node, self._node = self._node, None
         if node is not None:
             await end(node)
