@@ -13,6 +13,7 @@ import weakref
 from pathlib import Path
 
 import pytest
+from support.broker_process import free_address
 from support.cancelling import cancelled_at
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
@@ -295,7 +296,7 @@ def test_a_node_cannot_be_started_twice(tmp_path: Path) -> None:
 
 def test_a_stopped_node_refuses_connections(tmp_path: Path) -> None:
     async def scenario() -> None:
-        node = Node(settings(tmp_path))
+        node = Node(settings(tmp_path, listen=free_address(), http_listen=free_address()))
         await node.start()
         await node.stop()
         with pytest.raises(ConnectionRefusedError):

@@ -23,6 +23,7 @@ class Life(NamedTuple):
 
 #: Every combination of kills. The last life only checks what the one before it left behind.
 LIVES = (
+    Life(3),
     Life(30),
     Life(7, kill_before_delete=True),
     Life(12, kill_after_delete=True),
