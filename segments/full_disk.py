@@ -2,6 +2,8 @@
 
 Nothing of such a batch stays in the log. Its producer gets KAFKA_STORAGE_ERROR and retries, reads continue, and /readyz
 gives the reason. Every append tries the disk again, so the partition recovers as soon as there is space.
+
+`log/open_log.py` undoes the failed write, and `partition.py` reports it here.
 """
 
 from __future__ import annotations
