@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -65,51 +64,26 @@ def consume(nodes: ClusterOfProcesses, through: int, topic: str, partition: int,
     return values
 
 
-@pytest.fixture(scope="module")
-def healthy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    """Three voters, shared by the tests that stop none of them."""
-    with cluster(tmp_path_factory.mktemp("healthy"), 3) as nodes:
-        eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
-        yield nodes
-
-
-def test_all_three_nodes_report_the_same_cluster(healthy: ClusterOfProcesses) -> None:
-    nodes = healthy
-    addresses = {node_id: node.bootstrap for node_id, node in nodes.nodes.items()}
-    for asked in nodes.nodes:
-        told = nodes.metadata(asked).brokers.values()
-        assert {broker.id: f"{broker.host}:{broker.port}" for broker in told} == addresses
-    for through in nodes.nodes:
-        create(nodes, through, f"through-{through}", partitions=3)
-        assert all(f"through-{through}" in topics(nodes, asked) for asked in nodes.nodes), "created is there at once"
-    leaders = topics(nodes, 1)
-    assert topics(nodes, 2) == topics(nodes, 3) == leaders
-    assert all(sorted(led) == [1, 2, 3] for led in leaders.values())
-    for partition in range(3):
-        values = [b"%d of %d" % (number, partition) for number in range(100)]
-        produce(nodes, 2, "through-1", partition, values)
-        assert consume(nodes, 3, "through-1", partition, 100) == values
-    assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
-
-
-def test_any_node_reports_the_progress_of_each_voter(healthy: ClusterOfProcesses) -> None:
-    nodes = healthy
-    for asked in nodes.nodes:
-        with RawClient(nodes.nodes[asked].bootstrap) as client:
-            request = DescribeQuorumRequest(
-                topics=[
-                    RequestedTopic(topic_name="__cluster_metadata", partitions=[RequestedPartition(partition_index=0)])
-                ]
+def test_all_three_nodes_report_the_same_cluster(tmp_path: Path) -> None:
+    with cluster(tmp_path, 3) as nodes:
+        addresses = {node_id: node.bootstrap for node_id, node in nodes.nodes.items()}
+        for asked in nodes.nodes:
+            told = nodes.metadata(asked).brokers.values()
+            assert {broker.id: f"{broker.host}:{broker.port}" for broker in told} == addresses
+        for through in nodes.nodes:
+            create(nodes, through, f"through-{through}", partitions=3)
+            assert all(f"through-{through}" in topics(nodes, asked) for asked in nodes.nodes), (
+                "created is there at once"
             )
-            answer = client.ask(request, 2)
-        (log,) = answer.topics[0].partitions
-        assert log.leader_id == 1
-        assert {voter.replica_id for voter in log.current_voters} == {1, 2, 3}
-        assert log.observers == []
-        assert [node.node_id for node in answer.nodes] == [1, 2, 3]
-        assert all(node.listeners for node in answer.nodes)
-        assert all(voter.log_end_offset > 0 for voter in log.current_voters)
-        assert log.high_watermark > 0
+        leaders = topics(nodes, 1)
+        assert topics(nodes, 2) == topics(nodes, 3) == leaders
+        assert all(sorted(led) == [1, 2, 3] for led in leaders.values())
+        for partition in range(3):
+            values = [b"%d of %d" % (number, partition) for number in range(100)]
+            produce(nodes, 2, "through-1", partition, values)
+            assert consume(nodes, 3, "through-1", partition, 100) == values
+        eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
 
 def test_another_controller_takes_over_and_the_old_one_catches_up(tmp_path: Path) -> None:
@@ -235,3 +209,26 @@ def test_nodes_that_listen_on_all_interfaces_advertise_a_reachable_address(tmp_p
         for each in (founder, joiner):
             if each.is_up:
                 each.kill()
+
+
+def test_any_node_reports_the_progress_of_each_voter(tmp_path: Path) -> None:
+    with cluster(tmp_path, 3) as nodes:
+        eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
+        for asked in nodes.nodes:
+            with RawClient(nodes.nodes[asked].bootstrap) as client:
+                request = DescribeQuorumRequest(
+                    topics=[
+                        RequestedTopic(
+                            topic_name="__cluster_metadata", partitions=[RequestedPartition(partition_index=0)]
+                        )
+                    ]
+                )
+                answer = client.ask(request, 2)
+            (log,) = answer.topics[0].partitions
+            assert log.leader_id == 1
+            assert {voter.replica_id for voter in log.current_voters} == {1, 2, 3}
+            assert log.observers == []
+            assert [node.node_id for node in answer.nodes] == [1, 2, 3]
+            assert all(node.listeners for node in answer.nodes)
+            assert all(voter.log_end_offset > 0 for voter in log.current_voters)
+            assert log.high_watermark > 0
