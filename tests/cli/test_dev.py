@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support import waiting
-from support.broker_process import free_address
+from support.broker_process import free_port
 
 from walrusmq.cli.dev_addresses import FIRST_PORT, choose_ports
 
@@ -141,7 +141,7 @@ def test_the_cluster_survives_a_killed_node_which_can_be_restarted(tmp_path: Pat
 
 
 def test_new_nodes_get_ports_a_hundred_apart_and_skip_those_in_use() -> None:
-    first = int(free_address().partition(":")[2])
+    first = free_port()
     chosen = choose_ports(first, {first + 101})
     assert next(chosen)["listen"] == f"127.0.0.1:{first}"
     assert next(chosen) == {
