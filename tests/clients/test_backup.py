@@ -10,16 +10,17 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
+from support.clusters import eventually
 from support.topics import make_topic
 
 KEYS = 50
-FIRST_ENTRIES = 2000
-COPIED = ("metadata", "node.json", "topics")
+FIRST_ENTRIES = 500
 ALWAYS_COMPACTING = {
     "monitor.check.ms": 10,
     "log.cleaner.backoff.ms": 5,
     "log.cleaner.min.cleanable.ratio": 0,
     "max.segment.entries": 50,
+    "log.segment.delete.delay.ms": 60_000,  # the default, which a backup relies on
 }
 
 pytestmark = pytest.mark.slow
@@ -83,6 +84,11 @@ def read(broker: BrokerProcess, topic: str) -> list[tuple[bytes | None, int]]:
         found.append((message.key(), int(message.value() or b"-1")))
 
 
+def copy_to(target: Path, *sources: Path) -> None:
+    told = subprocess.run(["cp", "-r", *sources, target], capture_output=True, text=True, check=False).stderr
+    assert re.sub(r".*(\.new|-\d+\.log).*\n", "", told) == "", "only files that nobody needs may vanish"
+
+
 def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_it(
     start_broker: StartBroker, tmp_path: Path
 ) -> None:
@@ -93,9 +99,11 @@ def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_i
     with Writing(broker, keyed, plain) as writing:
         assert writing.has_begun.wait(PATIENCE_S)
         last, count = dict(writing.last), writing.count
-        command = ["cp", "-r", *(str(broker.data / name) for name in COPIED), str(copy / "data")]
-        told = subprocess.run(command, capture_output=True, text=True, check=False).stderr
-    assert re.sub(r".*(\.new|-\d+\.log).*\n", "", told) == "", "only files that nobody needs may vanish"
+        copy_to(copy / "data", broker.data / "metadata", broker.data / "node.json")
+        # these rounds replace segments that the copied metadata lists
+        rounds = broker.metric("walrus_compactions_total") + 2
+        eventually(lambda: broker.metric("walrus_compactions_total") >= rounds)
+        copy_to(copy / "data", broker.data / "topics")
     broker.stop()
     restored = BrokerProcess(copy).start()
     try:
@@ -103,8 +111,6 @@ def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_i
         assert [key for key, number in last.items() if found.get(key, -1) < number] == []
         assert [number for _, number in read(restored, plain)][:count] == list(range(count))
         errors = [line for line in restored.log_text().splitlines() if "level=error" in line]
-        assert all("the metadata doesn't know" in line for line in errors), (
-            "only what is newer than the copied metadata"
-        )
+        assert [line for line in errors if "the metadata doesn't know" not in line] == []
     finally:
         restored.stop()
