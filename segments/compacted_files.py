@@ -20,7 +20,7 @@ from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
 from walrusmq.segments.files import Files
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder
 from walrusmq.segments.log.small_files import read_exactly, read_whole, unwrap, wrap, write_exactly, write_whole
 from walrusmq.segments.lookups import batch_with_max_timestamp
 
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""
 
-CLEANED_FILE = "cleaned"
-"""Records how far the segments have been compacted. Without it, they all count as new."""
 _KIND = b"WQcc"
 _VERSION = 1
 _OFFSET = Struct("<q")

@@ -18,7 +18,7 @@ from walrusmq.segments.held_segments import HeldSegment, HeldSegments, Stretch
 from walrusmq.segments.log.checkpoint import Points, TrustedPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, folder_name, parse_folder_name
+from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.log.producers import (
     DEFAULT_EXPIRATION_MS,
@@ -380,8 +380,17 @@ class SegmentStore:
         if self._is_copy:
             logger.warning("%s is a copy: each partition begins a new leader epoch", self._topics_folder)
             self._clean_points.clear()
+            self._forget_compactions()
         if use != last_use:
             write_whole(self.files, path, use.encode())
+
+    def _forget_compactions(self) -> None:
+        """Have all logs compacted from the start: a copy may note a compaction that it lacks. Raises OSError."""
+        for name in filter(parse_folder_name, self._found):
+            folder = f"{self._topics_folder}/{name}"
+            if self.files.exists(f"{folder}/{CLEANED_FILE}"):
+                self.files.unlink(f"{folder}/{CLEANED_FILE}")
+                self.files.sync_folder(folder)
 
     def _set_aside(self, name: str) -> None:
         path = set_aside(self.files, self._topics_folder, name)

@@ -16,6 +16,8 @@ logger = logging.getLogger("walrusmq.segments")
 
 TOPIC_ID_BYTES = 16
 TOPIC_NAME_FILE = "topic"
+CLEANED_FILE = "cleaned"
+"""Records how far the segments have been compacted. Without it, they all count as new."""
 LOG, INDEX, TIMES, PRODUCERS, CHECKPOINT = "log", "index", "times", "producers", "checkpoint"
 UNSYNCED = "unsynced"
 """Marks a log whose sync failed. The page cache may hold data that it wrongly considers written."""

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import logging
 import os
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -181,6 +182,32 @@ def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> None:
         async with a_node(tmp_path) as (node, wire):
             assert await contents(wire) == [(4, "k", "4"), (5, "k", "5")]
             node.image.check()
+
+    asyncio.run(scenario())
+
+
+def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction(tmp_path: Path) -> None:
+    """The backup has the segments from before the round, and the round's note that they are compacted."""
+    live, backup = tmp_path / "live", tmp_path / "backup"
+
+    async def scenario() -> None:
+        async with a_node(live) as (node, wire):
+            await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="0")
+            await put(wire, ("deleted", "old"), ("deleted", None))
+            await seal(node)
+            shutil.copytree(live, backup)
+            await set_policy(node, "t", "compact")
+            await compacted(node)
+            (note,) = live.rglob("cleaned")
+            shutil.copy(note, backup / note.relative_to(live))
+        async with a_node(backup) as (node, wire):
+            await set_policy(node, "t", "compact")
+            for _ in range(3):
+                rounds = node.metrics.compactions
+                await put(wire, ("other", "x"))
+                await seal(node)
+                await compacted(node, rounds + 1)
+            assert (0, "deleted", "old") not in await contents(wire)
 
     asyncio.run(scenario())
 
