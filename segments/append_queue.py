@@ -2,7 +2,7 @@
 
 A batch waits while its records are unpacked, while the partition's segment is being sealed or gets its file, and while
 the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only the same
-sender's batches, so that other clients don't pay for it.
+sender's batches, so that other clients don't pay for it. Verifying a large batch's checksum counts as unpacking.
 
 Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
 """
@@ -30,7 +30,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, address_of
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, Partition, SegmentStopped
-from walrusmq.segments.preparation import needs_preparation, prepared
+from walrusmq.segments.preparation import checked, needs_preparation, prepared
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
 
 logger = logging.getLogger("walrusmq.segments")
@@ -57,13 +57,15 @@ Done = Callable[["Appended | KafkaError"], None]
 class Waiting:
     """A queued batch."""
 
-    __slots__ = ("batch", "done", "is_refused", "is_withdrawn", "sender", "size")
+    __slots__ = ("batch", "done", "is_checked", "is_refused", "is_withdrawn", "sender", "size")
 
     def __init__(self, batch: memoryview, done: Done, sender: int, *, is_refused: bool) -> None:
         self.batch = batch
         self.size = len(batch)
         self.done = done
         self.sender = sender
+        self.is_checked = False
+        """Whether a thread has verified its header and checksum."""
         self.is_refused = is_refused
         """Whether its timestamps were refused. It is then unpacked to find the offending records."""
         self.is_withdrawn = False
@@ -259,22 +261,28 @@ class AppendQueue:
         """Start unpacking the sender's next batch that needs it. Those before it are ready."""
         batches = line.unpacking[sender]
         while batches:
-            waiting = batches[0]
-            config = line.partition.config
-            if waiting.is_refused or needs_preparation(waiting.batch, config):
-                work = partial(_unpacked, waiting.batch, config, self._now_ms())
+            work = self._work_for(batches[0], line.partition.config)
+            if work is not None:
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))
-                return
+                break
             line.ready.append(batches.popleft())
-        del line.unpacking[sender]
-        self._soon(line)
+        if not batches:
+            del line.unpacking[sender]
+        if line.ready or not batches:
+            self._soon(line)
+
+    def _work_for(self, waiting: Waiting, config: LogConfig) -> Callable[[], memoryview] | None:
+        """What a thread must do before the batch can be appended, if anything."""
+        if waiting.is_refused or needs_preparation(waiting.batch, config):
+            return partial(_unpacked, waiting.batch, config, self._now_ms())
+        return partial(checked, waiting.batch, config) if waiting.size > MAX_INLINE_BYTES else None
 
     def _unpacked(self, line: _Line, sender: int, outcome: memoryview | BaseException) -> None:
         if line.is_handed_over:
             return
         waiting = line.unpacking[sender].popleft()
         if isinstance(outcome, memoryview):
-            waiting.batch = outcome
+            waiting.batch, waiting.is_checked = outcome, True
             line.ready.append(waiting)
         else:
             self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, outcome))
@@ -340,9 +348,11 @@ class AppendQueue:
             if refusal is not None:
                 partition.refuse(waiting.batch, refusal, now_ms)
                 return refusal
-            if partition.is_open and (waiting.size > MAX_INLINE_BYTES or self._slow_writes.is_slow()):
+            if partition.is_open and (len(waiting.batch) > MAX_INLINE_BYTES or self._slow_writes.is_slow()):
                 written = partial(self._written, line, waiting)
-                return self._slow_writes.append(partition, waiting.batch, now_ms, waiting.sender, written)
+                return self._slow_writes.append(
+                    partition, waiting.batch, now_ms, waiting.sender, written, is_checked=waiting.is_checked
+                )
             return partition.append(waiting.batch, now_ms, waiting.sender)
         except Exception as error:
             return append_error(partition, error)

@@ -167,15 +167,20 @@ class Partition(PartitionLog):
             raise self._stopped()
         return _new_tuple(Appended, self.append_fields(batch, now_ms, sender))
 
-    def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
-        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`."""
+    def append_fields(
+        self, batch: memoryview, now_ms: int, sender: int, is_checked: bool = False
+    ) -> tuple[int, int, int, bool]:
+        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`.
+
+        `is_checked` says that the batch has already passed `check_batch`.
+        """
         if self._lease.valid_until_s != ENDLESS and not self._lease.is_valid:
             raise self._without_lease(batch, now_ms)
         size = len(batch)
         if size > self._max_message_bytes:
             raise MessageTooLarge(f"a batch of {size} bytes: {self} accepts at most {self._max_message_bytes}")
         _, length, _, _, _, attributes, last_delta, base_timestamp, max_timestamp, producer_id, epoch, sequence, _ = (
-            check_fields(batch)
+            parse_header(batch) if is_checked else check_fields(batch)
         )
         append_time_ms = -1
         if self._stamps:

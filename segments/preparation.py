@@ -46,6 +46,13 @@ def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
     return config.codec is not None and codec_in(batch) not in (None, config.codec)
 
 
+def checked(batch: memoryview, config: LogConfig) -> memoryview:
+    """Check a batch without unpacking it, and return it. Raises MessageTooLarge, and what `check_batch` raises."""
+    _check_size(batch, config)
+    check_batch(batch)
+    return batch
+
+
 def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
     """The batch to append: `batch` itself, which must be writable, or another one.
 
@@ -60,8 +67,7 @@ def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
         return batch
     header = header._replace(attributes=header.attributes & LOG_APPEND_TIME, max_timestamp=latest)
     batch = memoryview(pack(header, records, config.codec))
-    _check_size(batch, config)
-    return batch
+    return checked(batch, config)
 
 
 def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tuple[bytes, int]:

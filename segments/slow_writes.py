@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_INLINE_BYTES = 1 << 22
-"""The thread always writes larger batches. How long that takes says nothing about the disk."""
+"""Threads always check and write larger batches. How long that takes says nothing about the disk."""
 CALM_S = 10.0
 """The loop takes over the writes again after this long without a slow one."""
 
@@ -110,13 +110,15 @@ class SlowWrites:
         now_ms: int,
         sender: int,
         done: Callable[[Appended | KafkaError], None],
+        *,
+        is_checked: bool,
     ) -> Appended | None:
         """Like `Partition.append` if the batch is refused or needs no write. Otherwise returns None, and calls `done`.
 
         `done` gets SegmentStopped, with the batch unchanged, if a failed sync has truncated the log meanwhile.
         """
         write = _Write(self._files, batch, now_ms, sender)
-        appended = _append(partition, write)
+        appended = _append(partition, write, is_checked=is_checked)
         if appended != PLACED:
             return appended
         handle = write.handle
@@ -154,7 +156,7 @@ class SlowWrites:
             if partition.is_gone or partition.log.is_rewound:
                 outcome = partition.append(write.batch, write.now_ms)  # raises the reason for the refusal
             else:  # it may have stopped meanwhile: its seal waits for this batch
-                outcome = _append(partition, write)
+                outcome = _append(partition, write, is_checked=True)
         except Exception as error:
             outcome = append_error(partition, error)
         write.future = None  # its callback refers to the write, and that cycle would keep the batch in memory
@@ -164,11 +166,11 @@ class SlowWrites:
         done(outcome)
 
 
-def _append(partition: Partition, write: _Write) -> Appended:
+def _append(partition: Partition, write: _Write, *, is_checked: bool) -> Appended:
     log = partition.log
     log.slow_write = write.step
     try:
-        return Appended._make(partition.append_fields(write.batch, write.now_ms, write.sender))
+        return Appended._make(partition.append_fields(write.batch, write.now_ms, write.sender, is_checked))
     finally:
         log.slow_write = None
 

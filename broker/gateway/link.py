@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
-from mmap import mmap
+from mmap import MAP_PRIVATE, mmap
 from struct import Struct
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
@@ -215,7 +215,7 @@ class Link(asyncio.BufferedProtocol):
             if not self._is_confirmed and end > MAX_GREETING_BYTES:
                 self._fail("something else answers at its address")
             elif end > len(data):
-                self._frame = memoryview(mmap(-1, end) if end > LARGEST_POOLED_BYTES else bytearray(end))
+                self._frame = memoryview(mmap(-1, end, MAP_PRIVATE) if end > LARGEST_POOLED_BYTES else bytearray(end))
                 self._frame[: len(data)] = data
                 self._have_bytes = len(data)
             elif self._is_confirmed:

@@ -7,7 +7,7 @@ reading until others have released memory.
 from __future__ import annotations
 
 from collections import deque
-from mmap import mmap
+from mmap import MAP_PRIVATE, mmap
 from typing import Protocol, TypeVar
 
 from walrusmq.broker.runtime.shares import Shares
@@ -61,7 +61,7 @@ class BufferPool:
         """Lend a buffer of at least this size. Its content is undefined."""
         if least_bytes > LARGEST_POOLED_BYTES:
             self.lent_bytes += least_bytes
-            return mmap(-1, least_bytes)
+            return mmap(-1, least_bytes, MAP_PRIVATE)  # a shared mapping takes twice as long to free
         size = max(LEAST_BUFFER_BYTES, 1 << (least_bytes - 1).bit_length())
         self.lent_bytes += size
         free = self._free.get(size)

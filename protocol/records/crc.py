@@ -12,6 +12,10 @@ from importlib.util import module_from_spec
 from types import ModuleType
 from typing import TYPE_CHECKING
 
+#: Polynomials are stored as the checksum stores them: the highest bit is the constant term.
+_POLYNOMIAL = 0x82F63B78
+_ONE = 1 << 31
+
 
 def _load_extension() -> ModuleType:
     """The package's extension module without its `__init__`, which imports importlib.metadata: 50 ms at every start."""
@@ -34,3 +38,28 @@ else:
     _extension = _load_extension()
     crc32c = _extension.crc32c
     hardware_based = _extension.hardware_based
+
+
+def with_new_prefix(crc: int, old: bytes, new: bytes, rest_bytes: int) -> int:
+    """Update a checksum after the data's first bytes were overwritten, without reading the rest.
+
+    A CRC is linear: it changes by the prefix's change, multiplied by x once for each bit that follows.
+    """
+    change = crc32c(old) ^ crc32c(new)
+    power = _ONE >> 8
+    while rest_bytes:
+        if rest_bytes & 1:
+            change = _multiply(change, power)
+        power = _multiply(power, power)
+        rest_bytes >>= 1
+    return crc ^ change
+
+
+def _multiply(left: int, right: int) -> int:
+    """Multiply two polynomials, modulo the checksum's."""
+    product = 0
+    for degree in range(32):
+        if left & (_ONE >> degree):
+            product ^= right
+        right = (right >> 1) ^ (_POLYNOMIAL if right & 1 else 0)
+    return product

@@ -17,7 +17,7 @@ from walrusmq.protocol.errors import (
     MessageTooLarge,
     UnsupportedCompressionType,
 )
-from walrusmq.protocol.records.crc import crc32c
+from walrusmq.protocol.records.crc import crc32c, with_new_prefix
 from walrusmq.protocol.records.legacy import (
     CRC_AT,
     CRC_COVERS_FROM,
@@ -49,6 +49,8 @@ MAX_RECORDS = 1_000_000
 """The limit on records per batch: the maximum of librdkafka's `batch.num.messages`."""
 MAX_RECORDS_PER_PACKED_BYTE = 8
 """No codec packs records more densely, since each has its own number. zstd fits 1.3 of the smallest into a byte."""
+MAX_REREAD_BYTES = 1 << 21
+"""After a change to the header of a larger batch, updating its checksum is cheaper than computing it again."""
 
 _HEADER = Struct(">qiibIhiqqqhii")
 _CRC = Struct(">I")
@@ -219,21 +221,30 @@ def _first_record_end(batch: memoryview) -> int:
 def set_log_append_time(batch: memoryview, timestamp_ms: int) -> None:
     """Set the timestamp of all records in a batch to the broker's time (message.timestamp.type=LogAppendTime)."""
     (attributes,) = _ATTRIBUTES.unpack_from(batch, ATTRIBUTES_AT)
-    _ATTRIBUTES.pack_into(batch, ATTRIBUTES_AT, attributes | LOG_APPEND_TIME)
-    set_max_timestamp(batch, timestamp_ms)
+    _patch(batch, attributes | LOG_APPEND_TIME, timestamp_ms)
 
 
 def set_create_time(batch: memoryview) -> None:
     """Clear the bit that a producer may not set: on a CreateTime topic Kafka stores such a batch without it."""
-    (attributes,) = _ATTRIBUTES.unpack_from(batch, ATTRIBUTES_AT)
-    _ATTRIBUTES.pack_into(batch, ATTRIBUTES_AT, attributes & ~LOG_APPEND_TIME)
-    seal_checksum(batch)
+    header = parse_header(batch)
+    _patch(batch, header.attributes & ~LOG_APPEND_TIME, header.max_timestamp)
 
 
 def set_max_timestamp(batch: memoryview, timestamp_ms: int) -> None:
     """Write the largest timestamp of its records into the header of a batch."""
-    _TIMESTAMP.pack_into(batch, MAX_TIMESTAMP_AT, timestamp_ms)
-    seal_checksum(batch)
+    _patch(batch, parse_header(batch).attributes, timestamp_ms)
+
+
+def _patch(batch: memoryview, attributes: int, max_timestamp: int) -> None:
+    """Change the header of a valid batch, and keep its checksum valid."""
+    old = bytes(batch[CRC_COVERS_FROM:HEADER_BYTES]) if len(batch) > MAX_REREAD_BYTES else None
+    _ATTRIBUTES.pack_into(batch, ATTRIBUTES_AT, attributes)
+    _TIMESTAMP.pack_into(batch, MAX_TIMESTAMP_AT, max_timestamp)
+    if old is None:
+        seal_checksum(batch)
+    else:
+        new = bytes(batch[CRC_COVERS_FROM:HEADER_BYTES])
+        _CRC.pack_into(batch, CRC_AT, with_new_prefix(parse_header(batch).crc, old, new, len(batch) - HEADER_BYTES))
 
 
 def seal_checksum(batch: memoryview) -> None:

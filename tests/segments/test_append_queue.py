@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.appends import PATIENCE_S, offset, refusal, send
+from support.appends import PATIENCE_S, offset, refusal, send, send_batch
 from support.crash_disk import CrashDisk
 from support.segment_stores import (
+    NOW_MS,
     Image,
     a_partition,
     a_store,
@@ -24,22 +26,27 @@ from support.segment_stores import (
 )
 
 from walrusmq.protocol.errors import (
+    CorruptMessage,
     KafkaError,
     KafkaStorageError,
+    MessageTooLarge,
     NotLeaderOrFollower,
     RequestTimedOut,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.records.batch import Producer, decode_batch
+from walrusmq.protocol.records import header
+from walrusmq.protocol.records.batch import Producer, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments import append_queue
-from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.partition import Appended
 from walrusmq.segments.preparation import RecordsOutOfTime
+from walrusmq.segments.slow_writes import MAX_INLINE_BYTES
 
 SENDER = 1
 PLAIN = LogConfig(durability=Durability.NEVER)
 GZIP = LogConfig(durability=Durability.NEVER, codec=Codec.GZIP)
+LARGE = replace(PLAIN, max_message_bytes=2 * MAX_INLINE_BYTES)
 
 
 @pytest.fixture
@@ -316,4 +323,65 @@ async def test_a_stop_appends_what_it_can_and_refuses_the_rest(tmp_path: Path, g
     again = a_partition(store, image)
     assert values(read_all(again)) == [b"a", b"b", b"c"]
     await append_durably(again, "d")
+    await store.stop()
+
+
+@in_loop
+async def test_an_unpacked_batch_does_not_wait_for_the_next_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=GZIP)
+    permits, unpack = threading.Semaphore(1), append_queue.prepared
+    monkeypatch.setattr(append_queue, "prepared", lambda *given: permits.acquire() and unpack(*given))
+    first, second = send(store, partition, "first"), send(store, partition, "second")
+    try:
+        assert await offset(first) == 0
+    finally:
+        permits.release()
+    assert await offset(second) == 1
+    await store.stop()
+
+
+@pytest.mark.parametrize(
+    ("config", "codec"),
+    [
+        pytest.param(LARGE, Codec.NONE, id="unchanged"),
+        pytest.param(replace(LARGE, timestamp_type=TimestampType.LOG_APPEND_TIME), Codec.NONE, id="stamped"),
+        pytest.param(replace(LARGE, codec=Codec.NONE), Codec.LZ4, id="large once unpacked"),
+    ],
+)
+@in_loop
+async def test_the_event_loop_never_checksums_a_large_batch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, config: LogConfig, codec: Codec
+) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=config)
+    value = b"x" * MAX_INLINE_BYTES
+    data = bytearray(encode_batch([Record(0, NOW_MS, None, value)], codec=codec))
+    threads, crc32c = set(), header.crc32c
+
+    def watched(summed: memoryview) -> int:
+        if len(summed) > MAX_INLINE_BYTES:
+            threads.add(threading.current_thread())
+        return crc32c(summed)
+
+    monkeypatch.setattr(header, "crc32c", watched)
+    sent = send_batch(store, partition, data), send(store, partition, "next")
+    assert [await offset(each) for each in sent] == [0, 1]
+    assert threads
+    assert threading.current_thread() not in threads
+    assert values(read_all(partition)) == [value, b"next"]
+    await store.stop()
+
+
+@pytest.mark.parametrize(("config", "error"), [(LARGE, CorruptMessage), (PLAIN, MessageTooLarge)])
+@in_loop
+async def test_a_large_corrupt_batch_is_refused(tmp_path: Path, config: LogConfig, error: type[KafkaError]) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=config)
+    data = batch(bytes(MAX_INLINE_BYTES))
+    data[-2] ^= 1
+    assert isinstance(await refusal(send_batch(store, partition, data)), error)
+    assert await offset(send(store, partition, "next")) == 0
     await store.stop()

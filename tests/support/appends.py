@@ -23,8 +23,17 @@ def send(
     timestamp: int = NOW_MS,
 ) -> asyncio.Future[Appended | KafkaError]:
     """Append one batch and return a future of the result. The caller may reuse the bytes afterwards."""
-    outcome: asyncio.Future[Appended | KafkaError] = asyncio.get_running_loop().create_future()
     data = batch(*texts, producer=producer, timestamps=[timestamp] * len(texts))
+    outcome = send_batch(store, partition, data, sender)
+    data[:] = bytes(len(data))
+    return outcome
+
+
+def send_batch(
+    store: SegmentStore, partition: Partition, data: bytearray, sender: int = 1
+) -> asyncio.Future[Appended | KafkaError]:
+    """Like `send`, for a batch that is already encoded."""
+    outcome: asyncio.Future[Appended | KafkaError] = asyncio.get_running_loop().create_future()
     try:
         appended = store.appends.append(partition, memoryview(data), outcome.set_result, sender)
     except KafkaError as error:
@@ -32,7 +41,6 @@ def send(
     else:
         if isinstance(appended, Appended):
             outcome.set_result(appended)
-    data[:] = bytes(len(data))
     return outcome
 
 

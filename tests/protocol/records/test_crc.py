@@ -21,6 +21,12 @@ def test_a_checksum_can_be_computed_incrementally(data: bytes, cut: int) -> None
     assert crc.crc32c(memoryview(data)[cut:], crc.crc32c(data[:cut])) == crc.crc32c(data) == reference.crc32c(data)
 
 
+@given(st.binary(min_size=40, max_size=40), st.binary(min_size=40, max_size=40), st.integers(0, 100_000))
+def test_a_checksum_can_be_updated_for_a_new_prefix(old: bytes, new: bytes, rest_bytes: int) -> None:
+    rest = b"x" * rest_bytes
+    assert crc.with_new_prefix(reference.crc32c(old + rest), old, new, rest_bytes) == reference.crc32c(new + rest)
+
+
 def test_the_import_skips_the_slow_parts_of_the_package() -> None:
     program = "import sys, walrusmq.protocol.records.crc; print('importlib.metadata' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True).strip() == "False"
