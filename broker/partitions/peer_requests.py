@@ -158,6 +158,7 @@ class PeerRequests:
 
         Raises CorruptMessage, InvalidRequest, KafkaStorageError, NotLeaderOrFollower, UnknownTopicOrPartition.
         """
+        await self._has_applied(request.applied_index)
         sealed = self._image.partition(request.topic_id, request.partition).sealed
         place = place_of(sealed, request.segment_id)
         if place is None or sealed[place].generation != request.generation or self._store.holds(sealed[place]):

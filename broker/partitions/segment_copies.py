@@ -92,6 +92,7 @@ class SegmentCopies:
         await asyncio.sleep(begin_s - now_s)
 
     async def _send(self, target: int, request: CopySegmentRequest) -> None:
+        request.applied_index = self._image.applied_index
         response: CopySegmentResponse = await self._ask(target, request, PART_TIMEOUT_MS)
         if response.error_code:
             raise error_for(response.error_code, response.error_message or "")

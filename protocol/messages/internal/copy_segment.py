@@ -10,7 +10,8 @@ from walrusmq.protocol.schema import field, message
 class CopySegmentRequest:
     """The parts of each file come in order, the log's first. ``checksum`` is the CRC-32C of the data.
 
-    ``is_complete`` ends the copy, and the files get their final names.
+    ``is_complete`` ends the copy, and the files get their final names. The receiver first catches up with
+    ``applied_index``, the sender's place in the metadata log.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -22,6 +23,7 @@ class CopySegmentRequest:
     data: bytes = field(Bytes, "0+", default=b"")
     checksum: int = field(Int64, "0+")
     is_complete: bool = field(Bool, "0+")
+    applied_index: int = field(Int64, "0+", tag=0)
 
 
 @message(api_key=10017, kind="response", versions="0", flexible="0+")

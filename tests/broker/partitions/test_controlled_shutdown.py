@@ -6,12 +6,13 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, until
+from support.embedded import Wire, batch_of, create_topic, until
 from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, rollovers
+from walrusmq.broker.partitions.peer_requests import PeerRequests
 
 
 def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
@@ -39,6 +40,35 @@ def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
                 assert await member.heartbeat(wire) == 0
                 assert await committed(wire, "simple") == (7, "")
                 assert await commit(wire, "simple", 8) == 0
+
+    asyncio.run(scenario())
+
+
+def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sealed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node that is stopping gets only one try."""
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
+    arrived, take_copy = asyncio.Event(), PeerRequests.take_copy
+    monkeypatch.setattr(PeerRequests, "take_copy", lambda *given: arrived.set() or take_copy(*given))
+
+    async def scenario() -> None:
+        async with (
+            three_nodes(tmp_path, lease_ms=60_000, log_cleaner_backoff_ms=600_000) as nodes,
+            await Wire.to(nodes[0]) as wire,
+        ):
+            await create_topic(wire, "t", cleanup_policy="compact")
+            await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+            first = leading(nodes, "t")
+            second = next(node for node in nodes[1:] if node is not first)
+            partition = first.led.find("t", 0, -1)
+            partition.append(memoryview(bytearray(batch_of(b"x"))), first.clock.now_ms())
+            apply = second.log._machine.work
+            monkeypatch.setattr(second.log._machine, "work", lambda: arrived.is_set() and apply())
+            await first.rollovers.begin(partition, "manual", second.node_id)
+            first._colocation.send_now(partition)
+            (image,) = first.image.topics_by_name["t"].partitions
+            await until(lambda: [facts.members for facts in image.sealed] == [(second.node_id,)])
 
     asyncio.run(scenario())
 
