@@ -167,10 +167,10 @@ class Metrics:
         self._sync_durations.add_all(seconds)
         self._sync_entries.add_all(entries)
 
-    def count_error(self, api_key: int, error_code: int) -> None:
+    def count_error(self, api_key: int, error_code: int, count: int = 1) -> None:
         """Count an error code in a response."""
         key = (api_key, error_code)
-        self.request_errors[key] = self.request_errors.get(key, 0) + 1
+        self.request_errors[key] = self.request_errors.get(key, 0) + count
 
     def count_refusal(self, reason: str) -> None:
         """Count a connection that was closed. ``reason`` is one of a fixed set of words."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -60,6 +61,7 @@ FIRST_VERSION_WITH_IDS = 13
 FIRST_VERSION_WITH_ZSTD = 7
 #: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 10
+WITH_LEADER_HINT = frozenset({ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER})
 LEGAL_ACKS = (-1, 0, 1)
 #: How many request prefixes a connection caches. This keeps them under 10 KB.
 MAX_KINDS = 4
@@ -383,11 +385,10 @@ def fail(part: PartitionProduceResponse, error: KafkaError, partition: Partition
 def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
     """The outcome of a request whose parts all have their answers."""
     if has_error(response):
-        metrics = context.node.metrics
-        for topic in response.responses:
-            for part in topic.partition_responses:
-                if part.error_code:
-                    metrics.count_error(PRODUCE_KEY, part.error_code)
+        codes = Counter([part.error_code for topic in response.responses for part in topic.partition_responses])
+        for code, count in codes.items():
+            if code:
+                context.node.metrics.count_error(PRODUCE_KEY, code, count)
         if context.api_version >= FIRST_VERSION_WITH_LEADERS:
             add_leader_hints(response, context)
         return response if acks else CLOSE_CONNECTION
@@ -403,7 +404,7 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     leaders = set()
     for topic in response.responses:
         for part in topic.partition_responses:
-            if part.error_code in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            if part.error_code in WITH_LEADER_HINT:
                 leader = leader_of(context.node.image, topic.name or topic.topic_id, part.index)
                 if not part.error_code and leader.node_id in (context.node.me.node_id, NOBODY.node_id):
                     continue

@@ -442,9 +442,8 @@ class ClusterImage:
         if len(self.deleted_topics) > MAX_DELETED_TOPICS:
             del self.deleted_topics[next(iter(self.deleted_topics))]
         self.partition_count -= len(topic.partitions)
-        for partition in topic.partitions:
-            self.sealed_segment_count -= len(partition.sealed)
-            self._count_lost(partition.open.leader)
+        self.sealed_segment_count -= sum(len(partition.sealed) for partition in topic.partitions)
+        self.led_counts -= Counter(partition.open.leader for partition in topic.partitions)
         return topic
 
     def _count_lost(self, leader: int) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.broker.metadata.commands import (
     ALL_NODES,
@@ -45,6 +45,8 @@ if TYPE_CHECKING:
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
+
+T = TypeVar("T")
 
 NO_EPOCH = -1
 """Sent by a client that doesn't know the leader epoch."""
@@ -255,8 +257,8 @@ class LedPartitions:
         elsewhere = [index for index in range(len(topic.partitions)) if index not in opened]
         self._close_topic(topic.id)
         self.traffic.forget(topic.name)
-        for index in elsewhere:
-            self._store.remove(topic.id, index)  # this node may hold segments of it
+        # this node may hold segments of them
+        self._for_each(elsewhere, lambda index: self._store.remove(topic.id, index), "removing a topic's segments")
 
     def _close_topic(self, topic_id: bytes) -> None:
         partitions = list(self.by_id.pop(topic_id, {}).values())
@@ -272,14 +274,14 @@ class LedPartitions:
 
         self._for_each(partitions, close, "closing a topic")
 
-    def _for_each(self, partitions: list[Partition], do: Callable[[Partition], None], name: str) -> None:
+    def _for_each(self, partitions: list[T], do: Callable[[T], None], name: str) -> None:
         """Process the first partitions now, and the rest in slices: there may be thousands."""
         for partition in partitions[:PARTITIONS_AT_ONCE]:
             do(partition)
         if len(partitions) > PARTITIONS_AT_ONCE:
             self._tasks.run(self._in_turns(partitions[PARTITIONS_AT_ONCE:], do), name)
 
-    async def _in_turns(self, partitions: list[Partition], do: Callable[[Partition], None]) -> None:
+    async def _in_turns(self, partitions: list[T], do: Callable[[T], None]) -> None:
         async for partition in self._turns.each(partitions):
             do(partition)
 
