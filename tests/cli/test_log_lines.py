@@ -12,7 +12,7 @@ import click
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.broker_process import BrokerProcess
+from support.broker_process import BrokerProcess, installed_command
 
 from walrusmq.cli import main
 from walrusmq.cli.log_lines import KeyValueFormatter, TerminalFormatter, log_to_stderr
@@ -74,7 +74,7 @@ def test_a_terminal_gets_short_coloured_lines_with_control_characters_escaped(mo
 
 
 def test_a_node_logs_only_json_and_slow_requests_only_on_demand(tmp_path: Path) -> None:
-    broker = BrokerProcess(tmp_path, {"log.format": "json"}).start()
+    broker = BrokerProcess(tmp_path, {"log.format": "json"}, installed_command()).start()
     try:
         for line in ("produce t a", "node set slow.request.ms 0", "node set slow.request.ms --reset", "produce t b"):
             assert main([*line.split(), "--bootstrap", broker.bootstrap]) == 0

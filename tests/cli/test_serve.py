@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.broker_process import PATIENCE_S, BrokerProcess
+from support.broker_process import PATIENCE_S, BrokerProcess, installed_command
 
 from walrusmq import __version__
 from walrusmq.cli.serve import MAX_STOP_S
@@ -69,7 +69,7 @@ def end_of(process: subprocess.Popen[str]) -> tuple[int, str]:
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[BrokerProcess]:
-    broker = BrokerProcess(tmp_path)
+    broker = BrokerProcess(tmp_path, command=installed_command())
     yield broker
     if broker.is_up:
         broker.kill()

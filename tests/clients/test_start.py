@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import BrokerProcess, free_address
+from support.broker_process import BrokerProcess, free_address, installed_command
 from support.raw_client import RawClient
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
@@ -64,14 +64,14 @@ def measure(broker: BrokerProcess, address: str) -> tuple[float, float]:
 
 def test_an_empty_broker_starts_fast_and_uses_little_memory(tmp_path: Path) -> None:
     address = free_address()
-    answer_s, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}), address)
+    answer_s, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}, installed_command()), address)
     assert answer_s <= LENIENCE * FIRST_ANSWER_S
     assert memory_mb <= IDLE_MB
 
 
 def test_a_thousand_empty_partitions_cost_little(tmp_path: Path) -> None:
     address = free_address()
-    broker = BrokerProcess(tmp_path, {"listen": address}).start()
+    broker = BrokerProcess(tmp_path, {"listen": address}, installed_command()).start()
     admin = AdminClient({"bootstrap.servers": address})
     for future in admin.create_topics([NewTopic("wide", PARTITIONS, 1)], request_timeout=PATIENCE_S).values():
         future.result(PATIENCE_S)

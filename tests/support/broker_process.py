@@ -17,6 +17,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from support.forked_command import ForkedCommand
+
 #: The timeout for every wait. Startup takes a fraction of a second.
 PATIENCE_S = 30.0
 POLL_S = 0.002
@@ -68,16 +70,20 @@ class BrokerProcess:
         command: Sequence[str] | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> None:
-        """``settings`` are dotted names; ``command`` stands in for ``walrusmq``; ``environment`` is added to ours."""
+        """``settings`` are dotted names; ``command`` stands in for ``walrusmq``; ``environment`` is added to ours.
+
+        Without the last two, the process is forked. Pass `installed_command` to test the start itself.
+        """
         self.folder = folder
         self.data = folder / "data"
         self.log = folder / "broker.log"
         self.settings = dict(settings or {})
         self._command = list(command or installed_command())
+        self._is_forked = command is None and environment is None
         self._environment = {**os.environ, **(environment or {})}
         self._ready_file = folder / "ready.json"
         self._addresses = {name: free_address() for name in ADDRESSES}
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: subprocess.Popen[bytes] | ForkedCommand | None = None
         #: The address of its gateway, once it has started with one.
         self.gateway = ""
 
@@ -100,9 +106,13 @@ class BrokerProcess:
             **self.settings,
         }
         flags = [part for name, value in settings.items() for part in (f"--{name.replace('.', '-')}", str(value))]
+        arguments = ["serve", *flags, "--ready-file", str(self._ready_file)]
+        if self._is_forked:
+            self._process = ForkedCommand(arguments, self._environment, self.folder, self.log)
+            return
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
-                [*self._command, "serve", *flags, "--ready-file", str(self._ready_file)],
+                [*self._command, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -154,7 +164,7 @@ class BrokerProcess:
         """Wait for the process to exit and return its status."""
         return self._taken().wait(PATIENCE_S)
 
-    def _taken(self) -> subprocess.Popen[bytes]:
+    def _taken(self) -> subprocess.Popen[bytes] | ForkedCommand:
         assert self._process is not None, "not up"
         process, self._process = self._process, None
         return process
@@ -196,9 +206,10 @@ class BrokerProcess:
         """A metric's value, summed over all samples that carry ``labels``; 0 when there is none."""
         from prometheus_client.parser import text_string_to_metric_families
 
+        lines = "\n".join(line for line in self.page("/metrics").splitlines() if line.startswith(name))
         return sum(
             sample.value
-            for family in text_string_to_metric_families(self.page("/metrics"))
+            for family in text_string_to_metric_families(lines)
             for sample in family.samples
             if sample.name == name and labels.items() <= sample.labels.items()
         )

@@ -1,0 +1,70 @@
+"""Runs the ``walrusmq`` command in a process that is forked from one with the broker already imported.
+
+Imports are most of a broker's start, and the tests start hundreds of brokers.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from multiprocessing.connection import wait
+from pathlib import Path
+
+from walrusmq.cli import main
+
+_CONTEXT = multiprocessing.get_context("forkserver")
+_CONTEXT.set_forkserver_preload(
+    [
+        "walrusmq.cli.serve",
+        "walrusmq.broker.node",
+        "walrusmq.broker.cluster.multi_node",
+        "walrusmq.broker.groups.coordinator",
+        "prometheus_client",
+    ]
+)
+#: Starting a process polls all others, and only one thread may read an exit status.
+_POLLING = threading.Lock()
+
+
+class ForkedCommand:
+    """A running command, with the methods of `subprocess.Popen` that tests need. Its output is appended to ``log``."""
+
+    def __init__(self, arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path) -> None:
+        self._process = _CONTEXT.Process(target=_run, args=(arguments, environment, folder, log), daemon=True)
+        with _POLLING:
+            self._process.start()
+        assert self._process.pid is not None
+        self.pid = self._process.pid
+
+    def poll(self) -> int | None:
+        with _POLLING:
+            return self._process.exitcode
+
+    def wait(self, timeout_s: float) -> int:
+        wait([self._process.sentinel], timeout_s)
+        status = self.poll()
+        assert status is not None, f"process {self.pid} is still running after {timeout_s} s"
+        return status
+
+    def send_signal(self, number: int) -> None:
+        if self.poll() is None:
+            with suppress(ProcessLookupError):  # it has just ended
+                os.kill(self.pid, number)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path) -> None:
+    with log.open("ab") as output:
+        os.dup2(output.fileno(), sys.stdout.fileno())
+        os.dup2(output.fileno(), sys.stderr.fileno())
+    os.chdir(folder)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.exit(main(arguments))
