@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.broker_process import BrokerProcess
+from support.broker_process import BrokerProcess, installed_command
 from support.waiting import until
 
 from walrusmq.client import Admin, ClientError, Consumer, Producer, Record, TopicPartition
@@ -46,7 +46,9 @@ class Victim:
         cable = await asyncio.start_server(self._connect, "127.0.0.1", 0)
         address = "{}:{}".format(*cable.sockets[0].getsockname())
         settings = {"advertised.listener": address} if self.fault == "cut" else {}
-        self._broker = BrokerProcess(folder / self.fault, {**settings, "offsets.topic.num.partitions": 1})
+        self._broker = BrokerProcess(
+            folder / self.fault, {**settings, "offsets.topic.num.partitions": 1}, command=installed_command()
+        )  # waitpid needs our own child
         await asyncio.to_thread(self._broker.start)
         self.address = address if self.fault == "cut" else self._broker.bootstrap
         try:
