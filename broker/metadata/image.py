@@ -10,6 +10,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from types import GeneratorType
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.commands import (
@@ -204,7 +205,7 @@ class ClusterImage:
             self.applied_index = index
             logger.error("skipped entry %d of the metadata log: %s", index, error)
             raise
-        return self.apply(index, command)
+        return (yield from self._applying(index, command))
 
     def apply(self, index: int, command: Command) -> Any:
         """Apply a command and return its result. Raises a KafkaError if it is refused.
@@ -213,9 +214,19 @@ class ClusterImage:
         RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the segment's new facts, or None
         if it has left the chain; MoveSegment the segment's new facts; AllocateProducerIds the first id; else None.
         """
+        return at_once(self._applying(index, command))
+
+    def _applying(self, index: int, command: Command) -> Steps[Any]:
+        """An applier may work in steps, as long as only its last one changes the image."""
         assert index > self.applied_index, "commands are applied once, in their order"
+        try:
+            result = self._appliers[type(command)](index, command)
+            if isinstance(result, GeneratorType):
+                result = yield from result
+        except KafkaError:
+            self.applied_index = index
+            raise
         self.applied_index = index
-        result = self._appliers[type(command)](index, command)
         for callback in tuple(self._subscribers):
             try:
                 callback(index, command, result)
@@ -372,7 +383,7 @@ class ClusterImage:
         self.node_configs.pop(str(node_id), None)
         self.removed_nodes.add(node_id)
 
-    def _create_topic(self, index: int, command: CreateTopic) -> TopicImage:
+    def _create_topic(self, index: int, command: CreateTopic) -> Steps[TopicImage]:
         if command.name in self.topics_by_name:
             raise TopicAlreadyExists(f"Topic '{command.name}' already exists.")
         if command.topic_id in self.topics:
@@ -381,7 +392,7 @@ class ClusterImage:
             id=command.topic_id,
             name=command.name,
             configs=_changed({}, command.configs),
-            partitions=self._new_partitions(command.partitions, self._first_epoch(index)),
+            partitions=(yield from self._new_partitions(command.partitions, self._first_epoch(index))),
         )
         self.topics[topic.id] = topic
         self.deleted_topics.pop(topic.id, None)
@@ -389,13 +400,13 @@ class ClusterImage:
         self._count_partitions(topic.partitions)
         return topic
 
-    def _create_partitions(self, index: int, command: CreatePartitions) -> TopicImage:
+    def _create_partitions(self, index: int, command: CreatePartitions) -> Steps[TopicImage]:
         topic = self._topic(command.topic_id)
         if command.first_partition != len(topic.partitions):
             raise InvalidPartitions(
                 f"topic {topic.name} has {len(topic.partitions)} partitions now, not {command.first_partition}"
             )
-        added = self._new_partitions(command.partitions, self._first_epoch(index))
+        added = yield from self._new_partitions(command.partitions, self._first_epoch(index))
         topic.partitions += added
         self._count_partitions(added)
         return topic
@@ -408,7 +419,7 @@ class ClusterImage:
         """
         return min(index, HIGHEST_FIRST_EPOCH) if self.deleted_topics else FIRST_EPOCH
 
-    def _new_partitions(self, wanted: list[NewPartition], first_epoch: int) -> list[PartitionImage]:
+    def _new_partitions(self, wanted: list[NewPartition], first_epoch: int) -> Steps[list[PartitionImage]]:
         if not wanted:
             raise InvalidPartitions("at least one partition is needed")
         # thousands of partitions share a few node sets, so each set is checked once
@@ -420,6 +431,7 @@ class ClusterImage:
             if place is None:
                 place = places[key] = self._place(*key, first_epoch)
             added.append(PartitionImage(place.assigned, 0, [], place.open, place.member_incarnations))
+            yield
         return added
 
     def _place(self, wanted: tuple[int, ...], wanted_members: tuple[int, ...], first_epoch: int) -> _Place:
