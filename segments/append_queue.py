@@ -1,8 +1,8 @@
 """The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
-A batch waits while its records are unpacked, while the partition's segment is being sealed or gets its file, and while
-the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only the same
-sender's batches, so that other clients don't pay for it. Verifying a large batch's checksum counts as unpacking.
+A batch waits while a thread checks or unpacks it, while the partition's segment is being sealed or gets its file, and
+while the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only
+the same sender's batches, so that other clients don't pay for it.
 
 Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
 """
@@ -107,7 +107,7 @@ class _Line:
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self.is_writing = False
-        """Whether a thread is writing the first batch, or creating its file."""
+        """Whether a thread is checking or writing the first batch, or creating its file."""
         self.is_due = False
         """Whether it is scheduled on the event loop."""
         self.is_handed_over = False
@@ -261,8 +261,10 @@ class AppendQueue:
         """Start unpacking the sender's next batch that needs it. Those before it are ready."""
         batches = line.unpacking[sender]
         while batches:
-            work = self._work_for(batches[0], line.partition.config)
-            if work is not None:
+            waiting = batches[0]
+            config = line.partition.config
+            if waiting.is_refused or needs_preparation(waiting.batch, config):
+                work = partial(_unpacked, waiting.batch, config, self._now_ms())
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))
                 break
             line.ready.append(batches.popleft())
@@ -270,12 +272,6 @@ class AppendQueue:
             del line.unpacking[sender]
         if line.ready or not batches:
             self._soon(line)
-
-    def _work_for(self, waiting: Waiting, config: LogConfig) -> Callable[[], memoryview] | None:
-        """What a thread must do before the batch can be appended, if anything."""
-        if waiting.is_refused or needs_preparation(waiting.batch, config):
-            return partial(_unpacked, waiting.batch, config, self._now_ms())
-        return partial(checked, waiting.batch, config) if waiting.size > MAX_INLINE_BYTES else None
 
     def _unpacked(self, line: _Line, sender: int, outcome: memoryview | BaseException) -> None:
         if line.is_handed_over:
@@ -326,6 +322,9 @@ class AppendQueue:
             if partition.is_open and partition.log.lacks_file:
                 self._make_file(line)
                 return
+            if partition.is_open and line.ready[0].size > MAX_INLINE_BYTES and not line.ready[0].is_checked:
+                self._check(line)
+                return
             waiting = line.ready.popleft()
             outcome = self._outcome(line, waiting)
             if outcome is None:
@@ -356,6 +355,24 @@ class AppendQueue:
             return partition.append(waiting.batch, now_ms, waiting.sender)
         except Exception as error:
             return append_error(partition, error)
+
+    def _check(self, line: _Line) -> None:
+        """Check the first batch in a thread, because its checksum would hold up the event loop."""
+        line.is_writing = True
+        work = partial(checked, line.ready[0].batch, line.partition.config)
+        line.partition.shared.background.run(work).add_done_callback(partial(self._checked, line))
+
+    def _checked(self, line: _Line, check: asyncio.Future[memoryview]) -> None:
+        line.is_writing = False
+        error = check.exception()
+        if line.is_handed_over:
+            return
+        waiting = line.ready[0]
+        if error is None:
+            waiting.is_checked = True
+        else:
+            self._report(line, line.ready.popleft(), self._not_unpacked(line.partition, waiting.batch, error))
+        self._soon(line)
 
     def _make_file(self, line: _Line) -> None:
         """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""

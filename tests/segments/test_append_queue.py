@@ -385,3 +385,28 @@ async def test_a_large_corrupt_batch_is_refused(tmp_path: Path, config: LogConfi
     assert isinstance(await refusal(send_batch(store, partition, data)), error)
     assert await offset(send(store, partition, "next")) == 0
     await store.stop()
+
+
+@in_loop
+async def test_a_large_batch_keeps_its_place_while_it_is_checked(tmp_path: Path) -> None:
+    """A producer's next batch may come on another connection."""
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=LARGE)
+    sent = send_batch(store, partition, batch(bytes(MAX_INLINE_BYTES))), send(store, partition, "next", sender=2)
+    assert [await offset(each) for each in sent] == [0, 1]
+    await store.stop()
+
+
+@in_loop
+async def test_a_large_batch_can_be_handed_over_while_it_is_checked(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=LARGE)
+    await send(store, partition, "first")
+    errors: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
+    data = batch(bytes(MAX_INLINE_BYTES))
+    sent = send_batch(store, partition, data)
+    await asyncio.sleep(0)
+    assert [each.batch.obj for each in store.appends.hand_over(partition)] == [data]
+    await store.stop()
+    assert (sent.done(), partition.log_end_offset, errors) == (False, 1, [])
