@@ -113,7 +113,8 @@ class Node:
         self.image = ClusterImage()
         self.life = Life()
         self.transport_counters = TransportCounters()
-        self.proposer = Proposer(self.image, lambda: self.cluster.others_have_applied())
+        self.turns = Turns()
+        self.proposer = Proposer(self.image, self.turns, lambda: self.cluster.others_have_applied())
         self.listen_address: tuple[str, int] = ("", 0)
         self.http_address: tuple[str, int] = ("", 0)
         #: Both are None without the setting ``gateway.listen``.
@@ -124,7 +125,6 @@ class Node:
         self.is_stuck = False
         self.deadlines = Deadlines()
         self.shared_work = SharedWork()
-        self.turns = Turns()
         self._folder = DataFolder(settings.data_dir, self.files)
         self.store = SegmentStore(
             str(self._folder.path),
@@ -521,7 +521,7 @@ class Node:
         self.log = self.proposer.log = MetadataLog(
             os.path.join(self._folder.path, "metadata"),
             self.files,
-            apply=self.image.apply_entry,
+            apply=self.image.begin_entry,
             take_snapshot=self.image.snapshot_in_steps,
             restore=self._load_image,
             config=RaftConfig(node_id=self.me.node_id, founders=founders),

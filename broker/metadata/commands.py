@@ -289,6 +289,9 @@ COMMAND_TYPES = (
 )
 """A command's number is never reused."""
 
+MANY_PARTITIONS = 1000
+"""Encoding this many takes about a millisecond."""
+
 _BY_NUMBER = {each.number: each for each in COMMAND_TYPES}
 _BY_CLASS = {each.command: each for each in COMMAND_TYPES}
 
@@ -298,13 +301,23 @@ def encode_command(command: Command, feature_level: int = FEATURE_LEVEL) -> byte
 
     Raises UnsupportedVersion if there is none, UnencodableMessage for values that its fields can't hold.
     """
+    return at_once(encode_command_in_steps(command, feature_level))
+
+
+def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes]:
+    """Like `encode_command`. Only a command that creates many partitions takes more than one step."""
     kind = _BY_CLASS[type(command)]
     version = sum(level <= feature_level for level in kind.levels) - 1
     if version < 0:
         raise UnsupportedVersion(
             f"{kind.command.__name__} needs feature level {kind.levels[0]}, and the cluster is at {feature_level}"
         )
-    return _PREFIX.pack(kind.number, version) + codec(kind.command, version).encode(command)
+    parts = [_PREFIX.pack(kind.number, version)]
+    if isinstance(command, CreateTopic | CreatePartitions) and len(command.partitions) > MANY_PARTITIONS:
+        yield from codec(kind.command, version).encode_in_steps(command, parts)
+    else:
+        codec(kind.command, version).encode_parts(command, parts)
+    return b"".join(parts)
 
 
 def decode_command(payload: bytes, feature_level: int = FEATURE_LEVEL) -> Command:

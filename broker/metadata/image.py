@@ -190,15 +190,18 @@ class ClusterImage:
         """Apply a command as the metadata log holds it. Raises NewerFeatureLevel, and KafkaErrors as `apply`.
 
         A command that can't be read is refused like any other that doesn't fit. This version knows all commands of the
-        cluster's feature level, so every other version refuses it too, and all nodes keep the same image. A long one is
-        applied in steps.
+        cluster's feature level, so every other version refuses it too, and all nodes keep the same image.
         """
-        if self.feature_level > FEATURE_LEVEL:
-            raise NewerFeatureLevel(self.feature_level)
+        return at_once(self._apply_in_steps(index, payload))
+
+    def begin_entry(self, index: int, term: int, payload: bytes) -> Any:
+        """Like `apply_entry`, for the event loop. For a long command it returns steps, which the caller must run."""
         steps = self._apply_in_steps(index, payload)
         return steps if len(payload) >= LONG_COMMAND_BYTES else at_once(steps)
 
     def _apply_in_steps(self, index: int, payload: bytes) -> Steps[Any]:
+        if self.feature_level > FEATURE_LEVEL:
+            raise NewerFeatureLevel(self.feature_level)
         try:
             command = yield from decode_command_in_steps(payload, self.feature_level)
         except UnreadableCommand as error:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 from weakref import WeakValueDictionary
 
-from walrusmq.broker.metadata.commands import encode_command
+from walrusmq.broker.metadata.commands import encode_command_in_steps
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.runtime.turns import Turns, batches
 from walrusmq.consensus.metadata_log import MetadataLog
@@ -27,9 +27,10 @@ class Proposer:
     log: MetadataLog
     """Set once it is open, before anything is proposed."""
 
-    def __init__(self, image: ClusterImage, others_have_applied: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, image: ClusterImage, turns: Turns, others_have_applied: Callable[[], Awaitable[None]]) -> None:
         self.others_have_applied = others_have_applied
         self._image = image
+        self._turns = turns
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
 
     @property
@@ -42,7 +43,8 @@ class Proposer:
 
         Raises the KafkaError with which the image refused it, or one that says that its outcome is unknown.
         """
-        return await self.log.propose(encode_command(command, self._image.feature_level))
+        payload = await self._turns.run(encode_command_in_steps(command, self._image.feature_level))
+        return await self.log.propose(payload)
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
         """The lock for one resource's configs. A change builds on the current values, so changes can't overlap."""
@@ -56,7 +58,7 @@ class Proposer:
 async def propose_each(
     propose: Callable[[Any], Coroutine[Any, Any, Any]], commands: Sequence[Any], timeout_ms: int, turns: Turns
 ) -> list[Any]:
-    """Propose all, in order and without waiting for outcomes in between.
+    """Propose all, without waiting for outcomes in between. They keep their order, except for very large topics.
 
     Returns each command's result, or its KafkaError. A command whose outcome is unknown after ``timeout_ms`` gets
     RequestTimedOut, and may still take effect.

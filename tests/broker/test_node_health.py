@@ -51,7 +51,7 @@ def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:
-        apply = ClusterImage.apply_entry
+        apply = ClusterImage.begin_entry
         is_broken = False
 
         def may_break(image: ClusterImage, *entry: Any) -> Any:
@@ -59,7 +59,7 @@ def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
                 raise RuntimeError("a command from the future")
             return apply(image, *entry)
 
-        monkeypatch.setattr(ClusterImage, "apply_entry", may_break)
+        monkeypatch.setattr(ClusterImage, "begin_entry", may_break)
         node = Node(settings(tmp_path))
         await node.start()
         assert not node.has_failed.is_set()

@@ -20,7 +20,7 @@ class Metadata:
         self.log = MetadataLog(
             str(folder),
             OsFiles(),
-            apply=lambda index, term, payload: self.image.apply_entry(index, term, payload),
+            apply=lambda index, term, payload: self.image.begin_entry(index, term, payload),
             take_snapshot=lambda: self.image.snapshot(),
             restore=lambda snapshot: self.image.load(snapshot),
         )

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
 from support.broker_process import free_address
 from support.embedded import PATIENCE_S, Wire, batch_of, fetch, produce, running_node, until
-from support.embedded_clusters import voters
+from support.embedded_clusters import three_nodes, voters
 from support.reading import only_partition
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
@@ -105,3 +105,14 @@ def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> Non
     with pytest.raises(NotRecoverable, match="is a majority by itself"):
         member.without([2])
     member.close()
+
+
+def test_recovery_sees_a_topic_that_a_long_command_created(tmp_path: Path) -> None:
+    async def create() -> None:
+        async with three_nodes(tmp_path) as nodes:
+            partitions = [NewPartition(assigned=[2])] * 1000
+            await nodes[0].proposer.propose(CreateTopic(topic_id=bytes([1] * 16), name="wide", partitions=partitions))
+
+    asyncio.run(create())
+    with closing(StoppedMember(str(tmp_path / "1"))) as member:
+        assert dict(member.without([2, 3]).stranded) == {"wide": 1000}
