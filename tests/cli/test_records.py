@@ -67,6 +67,17 @@ def test_keys_headers_files_and_tombstones(run: Run, tmp_path: Path) -> None:
     assert shown == b"0\tk|v=w|source=test\n1\tfile|a\nb|\n2\tgone||\n"
 
 
+def test_the_key_separator_splits_arguments_too(run: Run) -> None:
+    run("produce", "pairs", "-K", ":", "a:1", "b:2")
+    assert run("consume", "pairs", "--format", "{key}={value}") == b"a=1\nb=2\n"
+
+
+@pytest.mark.parametrize("words", [["a:1", "b"], ["--tombstone"], ["--file", __file__], ["--json"], ["-k", "a", "b:1"]])
+def test_the_key_separator_is_never_ignored(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["produce", "pairs", "-K", ":", *words]) == 2
+    assert "--key-separator" in capsys.readouterr().err
+
+
 def test_json_copies_a_topic_byte_for_byte(run: Run, broker: Broker) -> None:
     run("produce", "original", "-k", "k", "-H", "h=1", "text", os.fsdecode(b"\xff\x00"[:1]))
     run("produce", "original", "--tombstone")

@@ -86,10 +86,12 @@ async def produce(
 
     if bool(values) + bool(file) + tombstone > 1:
         raise click.UsageError("choose one: values, --file or --tombstone")
+    if key_separator and (key is not None or file or tombstone or (as_json and not values)):
+        raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")
     encoded_key = None if key is None else os.fsencode(key)
-    given: list[bytes | None] = [None] if tombstone else [os.fsencode(value) for value in values]
-    if file is not None:
-        given = [file.read()]
+    given = [_from_argument(value, encoded_key, key_separator, headers) for value in values]
+    if file or tombstone:
+        given = [Sent(encoded_key, file.read() if file else None, headers)]
     lines = LineReader(encoded_key, os.fsencode(key_separator or ""), headers, as_json=as_json)
     try:
         unstarted = Producer(bootstrap, compression_type=compression)
@@ -98,8 +100,8 @@ async def produce(
     async with unstarted as producer:
         deliveries = Deliveries(producer, topic, partition)
         if given:
-            for value in given:
-                await deliveries.send(Sent(encoded_key, value, headers))
+            for sent in given:
+                await deliveries.send(sent)
         else:
             if sys.stdin.isatty():
                 click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
@@ -115,6 +117,15 @@ async def produce(
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )
+
+
+def _from_argument(text: str, key: bytes | None, separator: str | None, headers: Headers) -> Sent:
+    if not separator:
+        return Sent(key, os.fsencode(text), headers)
+    own_key, found, value = text.partition(separator)
+    if not found:
+        raise click.UsageError(f"{text!r} doesn't contain the --key-separator {separator!r}")
+    return Sent(os.fsencode(own_key), os.fsencode(value), headers)
 
 
 class InputProgress:
