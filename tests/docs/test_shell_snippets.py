@@ -73,7 +73,9 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/clients/test_backup.py copies a running node, where cp may miss a temporary file
     terminal.run(back_up)
-    terminal.serve(restore)
+    copy, serve = restore.splitlines()
+    terminal.run(copy)
+    terminal.serve(serve)
     assert terminal.run("walrusmq consume logs") == "before\n"
 
 
