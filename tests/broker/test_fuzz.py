@@ -164,6 +164,7 @@ def make_topic(client: RawClient, name: str) -> bytes:
     return topic_id
 
 
+@pytest.mark.timeout(300)
 def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess) -> None:
     with RawClient(broker.bootstrap) as client:
         make_topic(client, "healthy")

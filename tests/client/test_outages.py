@@ -46,9 +46,8 @@ class Victim:
         cable = await asyncio.start_server(self._connect, "127.0.0.1", 0)
         address = "{}:{}".format(*cable.sockets[0].getsockname())
         settings = {"advertised.listener": address} if self.fault == "cut" else {}
-        self._broker = BrokerProcess(
-            folder / self.fault, {**settings, "offsets.topic.num.partitions": 1}, command=installed_command()
-        )  # waitpid needs our own child
+        command = installed_command()  # `fail` can only wait for a child of this process
+        self._broker = BrokerProcess(folder / self.fault, {**settings, "offsets.topic.num.partitions": 1}, command)
         await asyncio.to_thread(self._broker.start)
         self.address = address if self.fault == "cut" else self._broker.bootstrap
         try:

@@ -1,10 +1,12 @@
 """Runs the ``walrusmq`` command in a process that is forked from one with the broker already imported.
 
-Imports are most of a broker's start, and the tests start hundreds of brokers.
+Imports are most of a broker's start, and the tests start hundreds of brokers. Forked ones share a hash
+seed, and skip the interpreter's shutdown.
 """
 
 from __future__ import annotations
 
+import atexit
 import multiprocessing
 import os
 import signal
@@ -58,6 +60,13 @@ class ForkedCommand:
 
     def kill(self) -> None:
         self.send_signal(signal.SIGKILL)
+
+
+@atexit.register
+def _kill_leftovers() -> None:
+    """multiprocessing would send SIGTERM, and then wait forever for a process that a test has paused."""
+    for process in multiprocessing.active_children():
+        process.kill()
 
 
 def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path) -> None:

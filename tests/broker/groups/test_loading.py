@@ -70,7 +70,10 @@ async def refusals(wire: Wire, group: str) -> dict[str, int]:
 
 def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with running_node(tmp_path, offsets_topic_num_partitions=1) as node, await Wire.to(node) as wire:
+        async with (
+            running_node(tmp_path, offsets_topic_num_partitions=1, offsets_commit_timeout_ms=60_000) as node,
+            await Wire.to(node) as wire,
+        ):
             await make_coordinator(wire)
             await create_topic(wire, "t")
             await fill(node, GROUPS)
