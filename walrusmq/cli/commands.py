@@ -180,9 +180,38 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
     from walrusmq.client.errors import ClientError
 
     try:
-        return asyncio.run(work)
+        return asyncio.run(_until_ctrl_c(work))
+    except asyncio.CancelledError:
+        raise KeyboardInterrupt from None
     except ClientError as error:
         raise Failed(str(error)) from error
+
+
+async def _until_ctrl_c(work: Coroutine[Any, Any, int | None]) -> int | None:
+    """Cancel the work at the first Ctrl-C, and interrupt it at the second.
+
+    asyncio does that too, but inside the signal handler. It may then cancel a future just before its result is set.
+    """
+    import asyncio
+    import signal
+    import threading
+
+    task, previous = asyncio.current_task(), signal.getsignal(signal.SIGINT)
+    assert task is not None
+    if threading.current_thread() is not threading.main_thread() or not callable(previous):
+        return await work
+
+    def interrupt(*_: object) -> None:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        task.get_loop().call_soon_threadsafe(task.cancel)
+
+    signal.signal(signal.SIGINT, interrupt)
+    try:
+        code = await work
+        await asyncio.sleep(0)  # a Ctrl-C during the last step counts too
+        return code
+    finally:
+        signal.signal(signal.SIGINT, previous)
 
 
 def _write_paragraphs(formatter: click.HelpFormatter, text: str | None) -> None:

@@ -1,0 +1,51 @@
+"""Ctrl-C during an async command."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from walrusmq.cli.commands import command
+
+
+def assert_interrupted(work: Callable[[], Awaitable[None]]) -> None:
+    waiting = command("wait", examples="walrusmq wait")(work)
+    with pytest.raises(KeyboardInterrupt), waiting.make_context("wait", []) as context:
+        waiting.invoke(context)
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+def test_nothing_is_cancelled_in_the_middle_of_a_callback() -> None:
+    was_cancelled = []
+
+    async def work() -> None:
+        future = asyncio.get_running_loop().create_future()
+
+        def callback() -> None:
+            signal.raise_signal(signal.SIGINT)
+            was_cancelled.append(future.cancelled())
+
+        future.get_loop().call_soon(callback)
+        await future
+
+    assert_interrupted(work)
+    assert was_cancelled == [False]
+
+
+def test_a_second_ctrl_c_does_not_wait_for_the_event_loop() -> None:
+    async def work() -> None:
+        signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.SIGINT)
+        pytest.fail("the command went on")
+
+    assert_interrupted(work)
+
+
+def test_ctrl_c_counts_even_if_the_command_never_waits_again() -> None:
+    async def work() -> None:
+        signal.raise_signal(signal.SIGINT)
+
+    assert_interrupted(work)
