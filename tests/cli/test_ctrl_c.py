@@ -6,14 +6,15 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable
 
+import click
 import pytest
 
-from walrusmq.cli.commands import command
+from walrusmq.cli.commands import command, confirm
 
 
 def assert_interrupted(work: Callable[[], Awaitable[None]]) -> None:
     waiting = command("wait", examples="walrusmq wait")(work)
-    with pytest.raises(KeyboardInterrupt), waiting.make_context("wait", []) as context:
+    with pytest.raises((KeyboardInterrupt, click.Abort)), waiting.make_context("wait", []) as context:
         waiting.invoke(context)
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
 
@@ -47,5 +48,16 @@ def test_a_second_ctrl_c_does_not_wait_for_the_event_loop() -> None:
 def test_ctrl_c_counts_even_if_the_command_never_waits_again() -> None:
     async def work() -> None:
         signal.raise_signal(signal.SIGINT)
+
+    assert_interrupted(work)
+
+
+def test_one_ctrl_c_ends_a_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: signal.raise_signal(signal.SIGINT) or "yes")
+
+    async def work() -> None:
+        confirm("Delete?")
+        pytest.fail("the command went on")
 
     assert_interrupted(work)

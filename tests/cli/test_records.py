@@ -74,7 +74,7 @@ def test_the_key_separator_splits_arguments_too(run: Run) -> None:
 
 @pytest.mark.parametrize("words", [["a:1", "b"], ["--tombstone"], ["--file", __file__], ["--json"], ["-k", "a", "b:1"]])
 def test_the_key_separator_is_never_ignored(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["produce", "pairs", "-K", ":", *words]) == 2
+    assert main(["produce", "pairs", "--bootstrap", "127.0.0.1:1", "-K", ":", *words]) == 2
     assert "--key-separator" in capsys.readouterr().err
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
+import signal
 import sys
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any
@@ -145,7 +146,11 @@ def confirm(question: str) -> None:
     """Raise Abort unless the user confirms."""
     if not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
-    click.confirm(question, abort=True, err=True)
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # the prompt blocks the event loop
+    try:
+        click.confirm(question, abort=True, err=True)
+    finally:
+        signal.signal(signal.SIGINT, previous)
 
 
 def count(number: int, thing: str) -> str:
@@ -193,7 +198,6 @@ async def _until_ctrl_c(work: Coroutine[Any, Any, int | None]) -> int | None:
     asyncio does that too, but inside the signal handler. It may then cancel a future just before its result is set.
     """
     import asyncio
-    import signal
     import threading
 
     task, previous = asyncio.current_task(), signal.getsignal(signal.SIGINT)
