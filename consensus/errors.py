@@ -1,4 +1,4 @@
-"""Errors of the metadata log: those that stop a start, and those that a proposal gets."""
+"""Errors of the metadata log: those that keep a node from starting, and those that fail a proposal."""
 
 from __future__ import annotations
 

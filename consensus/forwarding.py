@@ -50,7 +50,7 @@ class Taker(Protocol):
 
 
 class Forwarding:
-    """Has one task for each command. It looks for the leader until the command times out."""
+    """Runs one task for each command. The task looks for the leader until the command times out."""
 
     def __init__(
         self, node_id: int, taker: Taker, peers: Peers | None, proposals: Proposals, monotonic: Callable[[], float]

@@ -34,7 +34,7 @@ class GroupStorage:
     def __init__(
         self, folder: str, files: Files, *, first_term: int = FIRST_TERM, log_file_bytes: int = LOG_FILE_BYTES
     ) -> None:
-        """``first_term`` is that of a new folder: 0 for a node that will join others."""
+        """``first_term`` is the term that a new folder starts with: 0 for a node that will join others."""
         self._folder = folder
         self._first_term = first_term
         self._files = files
@@ -66,10 +66,10 @@ class GroupStorage:
     def persist(
         self, hard_state: HardState | None, snapshot: Snapshot | None, entries: Sequence[Entry], previous_term: int
     ) -> None:
-        """Persist a member's state, in this order.
+        """Persist a member's state, in the order of the arguments.
 
-        The first of ``entries`` follows one of ``previous_term``, and replaces the log from there on. Raises OSError,
-        and EntriesRefused or EntriesUncertain as `DurableLog.append`; all may be tried again.
+        ``entries`` replace the log from their first index on. ``previous_term`` is the term of the entry before them.
+        Raises OSError, and EntriesRefused or EntriesUncertain like `DurableLog.append`. All of them can be retried.
         """
         if hard_state is not None:
             save_hard_state(self._folder, self._files, hard_state)

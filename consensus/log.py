@@ -148,10 +148,11 @@ class DurableLog:
         self._write_mark()
 
     def replace(self, entries: Sequence[Entry], previous_term: int) -> None:
-        """Write and sync entries that replace all entries from the first of them on. It follows ``previous_term``.
+        """Replace the log from the first of these entries on, and sync.
 
-        A crash leaves the old ones or the new ones. Raises EntriesUncertain; the log then ends before the first of
-        them, and the next append voids any old ones that remain on disk.
+        ``previous_term`` is the term of the entry before them. A crash leaves either the old entries or the new ones.
+        Raises EntriesUncertain; the log then ends before the replaced part, and the next append voids any old entries
+        that remain on disk.
         """
         assert entries[0].index <= self.last_index, "only existing entries can be replaced"
         self.last_index, self.last_term = entries[0].index - 1, previous_term

@@ -48,7 +48,7 @@ logger = logging.getLogger("walrusmq.metadata")
 T = TypeVar("T")
 
 SNAPSHOT_EVERY_ENTRIES = 5_000
-"""A start replays about this many entries at most (about 100 ms), or as many bytes as the snapshot has."""
+"""Startup replays roughly this many entries at most (100 ms), or as many bytes as the snapshot has."""
 THREADS = 2
 """One thread for the log and one for snapshots, so that a large snapshot doesn't hold up proposals."""
 PROPOSAL_TIMEOUT_S = 30.0
@@ -211,10 +211,13 @@ class MetadataLog:
     def propose(self, command: bytes) -> asyncio.Future[Any]:
         """Propose a command to the group, whichever node leads it.
 
-        The future returns the result of applying the command here, once a majority has it on stable storage, or the
-        KafkaError by which the state machine refused it. It may also raise CommandTooLarge, TooManyProposals,
-        LogNotRunning, NoController and ProposalRefused (it has no effect), ProposalUncertain. May be called while a
-        command is applied: that command is finished first.
+        The future resolves once a majority has the command on stable storage and this node has applied it. It returns
+        the result, or raises the KafkaError with which the state machine refused the command.
+
+        It may also raise CommandTooLarge, TooManyProposals, LogNotRunning, NoController or ProposalRefused: the command
+        then had no effect. After ProposalUncertain, the outcome is unknown.
+
+        This may be called while another command is being applied. That command finishes first.
         """
         answer = asyncio.get_running_loop().create_future()
         refusal = self.refusal(command)
@@ -405,7 +408,7 @@ class MetadataLog:
         if self._persisting is not None or now_s < self._next_try_s or not (self._queue or self._purge_index):
             return
         if self._queue.has_snapshot and self._snapshot_writer is not None:
-            return  # the two would conflict; the driver wakes when it ends
+            return  # installing a snapshot would conflict with the one being written, whose end wakes the driver
         self._persisted = gathered = self._queue.take()
         purge_index, self._purge_index = self._purge_index, 0
         if not (gathered.must_persist or purge_index):

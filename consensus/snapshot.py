@@ -37,7 +37,7 @@ HEADER_BYTES = _LAYOUT.size + _CRC.size
 
 
 def encode_snapshot(snapshot: Snapshot, *, is_installed: bool = False) -> bytes:
-    """The content of the snapshot's file; ``is_installed``: it came from another node, and the log isn't in it."""
+    """Encode a snapshot's file. ``is_installed`` means that it came from another node, not from this node's log."""
     body = _BODY.pack(is_installed, len(snapshot.configuration)) + snapshot.configuration + snapshot.data
     header = _LAYOUT.pack(MAGIC, FORMAT_VERSION, snapshot.last_index, snapshot.last_term, len(body), crc32c(body))
     return b"".join((header, _CRC.pack(crc32c(header)), body))
@@ -106,7 +106,10 @@ class SnapshotStore:
         self._valid = [*self._valid, snapshot.last_index][-SNAPSHOTS_KEPT:]
 
     def install(self, snapshot: Snapshot) -> None:
-        """Write and sync a snapshot from another node. Older ones have no log to continue with. Raises OSError."""
+        """Write and sync a snapshot from another node. Raises OSError.
+
+        Older snapshots become useless, because no log continues from them.
+        """
         write_durably(self._files, self._path(snapshot.last_index), encode_snapshot(snapshot, is_installed=True))
         self._valid = [snapshot.last_index]
         self.is_installed = True

@@ -66,8 +66,9 @@ MAX_REMOVAL_DELAY_S = 86_400.0
 class Background:
     """One thread, started on first use, that runs jobs in order.
 
-    A store has three, so that work that appends need (creating files, writing indexes) never waits for searches or
-    removals. The commit thread waits for none of them. Called on the event loop's thread.
+    A store has three: one for the work that appends depend on (creating files, writing indexes), one for searches, and
+    one for removals. So appends never wait for the other two. The commit thread waits for none of them. Called on the
+    event loop's thread.
     """
 
     def __init__(self, name: str) -> None:

@@ -27,7 +27,7 @@ logger = logging.getLogger("walrusmq.segments")
 MAX_REPORT_S = 0.004
 """How long one loop iteration reports sync results. A sync of thousands of logs is reported over several."""
 MAX_RECENT_SYNCS = 256
-"""Syncs that are counted together. Counting each one alone would add 3% to a lone Produce request."""
+"""How many syncs are counted together. Counting each one separately would add 3% to a lone Produce request."""
 MAX_PINNED = 256
 """The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
 MAX_STOP_THREADS = 32
@@ -179,7 +179,7 @@ class CommitThread:
                 self._running_loop().call_soon(self._report_some)
 
     def _run(self) -> None:
-        """The thread's main loop. Each round syncs all urgent logs, then one of the others, or all at the end."""
+        """The thread's main loop. Each round syncs all urgent logs and one other. The last round syncs them all."""
         assert self._loop is not None
         later: deque[LogSync] = deque()
         must_end = False
@@ -269,7 +269,7 @@ class CommitThread:
             counters.syncs += 1
 
     def _mark(self, log: OpenLog) -> None:
-        """Record the failure for the next process, in case of a kill.
+        """Record the failure for the next start, in case this process is killed.
 
         A power loss drops both this mark and the cache.
         """
@@ -369,7 +369,7 @@ class StoreCounters:
         self.failed_syncs = 0
         self.failed_writes = 0
         self.slow_writes = 0
-        """Writes of batches that took longer than SLOW_WRITE_S, on the event loop or, after one, on the thread."""
+        """Writes of batches that took longer than SLOW_WRITE_S, whether on the event loop or on the thread."""
 
     def synced_s(self) -> float:
         """The time spent in syncs so far, including one that is still running."""

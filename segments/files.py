@@ -1,4 +1,4 @@
-"""Every call that a node makes to its disk. A Node is given one, so that a test can hold back, fail or lose each call.
+"""Every call that a node makes to its disk. A Node is given a `Files`, so that tests can delay, fail or drop calls.
 
 Paths are absolute strings, sizes and positions are bytes. All calls may raise OSError.
 """
@@ -35,7 +35,7 @@ class Files(Protocol):
         ...
 
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:
-        """How many bytes were written: fewer than given where there was no room for more."""
+        """Returns the number of bytes written, which may be short if the disk is full."""
         ...
 
     def fdatasync(self, fd: int, /) -> None:

@@ -23,7 +23,7 @@ from walrusmq.segments.reading import OffsetInGap, cut_sealed
 MAX_OPEN = 256
 """How many segments keep their files open."""
 MAX_RECENT_READS = 4096
-"""How many reads are remembered. A consumer that damage has stopped repeats its read, which is then checked."""
+"""How many reads are remembered. A consumer that is stuck on damaged data repeats its read, which triggers a check."""
 VERIFY_EVERY = 4
 """Not every repeat is checked, because several groups may simply read the same records."""
 

@@ -47,7 +47,7 @@ class Compaction(NamedTuple):
 class LogConfig:
     """The settings of a topic's partitions. Built when the topic is first used, and when its configs change.
 
-    Each attribute is Kafka's setting of the same name, except the first, which is ours.
+    Most attributes are named after Kafka's settings. `max_segment_entries`, `durability` and `rotates` are ours.
     """
 
     max_segment_entries: int = 1_000_000
@@ -59,7 +59,7 @@ class LogConfig:
     timestamp_after_max_ms: int = 3_600_000
     durability: Durability = Durability.BATCH
     flush_messages: int = FOREVER
-    """Unsynced entries at which a sync is due; the append that reaches it is acknowledged after the sync."""
+    """The number of unsynced entries that triggers a sync. The append that triggers it waits for the sync."""
     flush_ms: int = FOREVER
     """Age of the oldest unsynced entry at which a sync is due."""
     file_delete_delay_ms: int = 60_000

@@ -100,11 +100,12 @@ class PartitionLog(ABC):
         return self.log.end_offset
 
     def read(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
-        """Whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`; its file pinned.
+        """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
 
         Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
-        `max_bytes`, or while many files are pinned. The caller must unpin the region's handle. Raises OffsetOutOfRange,
-        KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may have appended it.
+        `max_bytes`, or while many files are pinned. The region's handle is pinned, and the caller must unpin it. Raises
+        OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
+        have appended it.
         """
         if self.unreadable is not None:
             offset = self.unreadable.past(offset)
@@ -220,7 +221,7 @@ class PartitionLog(ABC):
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int] | None:
         """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
 
-        An epoch below all known ones ends where they begin. None for one that isn't known yet, and for a negative one.
+        An epoch below all known ones ends where they begin. Returns None for a future or negative epoch.
         """
         if not 0 <= epoch <= self.leader_epoch:
             return None

@@ -25,7 +25,7 @@ NOTHING_HERE = b""
 """Returned by `ReadElsewhere` if the segment has nothing at or after the offset."""
 
 ReadElsewhere = Callable[[SealedSegment, int, int, bool], bytes | None]
-"""Reads whole batches, from the one with an offset on, of a segment that other nodes hold (see `shared.Elsewhere`)."""
+"""Reads whole batches from a segment that other nodes hold, starting at an offset (see `shared.Elsewhere`)."""
 
 
 class UnreadableStretches:

@@ -38,7 +38,7 @@ class SegmentGone(Exception):
 async def seal(partition: Partition) -> SealedSegment:
     """After `Partition.stop`: the open segment's exact facts, once all of it is synced (unless `fsync` is `never`).
 
-    When a sync has failed, it ends at its last synced end. Raises SegmentGone.
+    If a sync has failed, the segment ends where it was last synced. Raises SegmentGone.
     """
     assert not partition.is_open, "a segment is stopped before it is sealed"
     if partition.sealed is None:

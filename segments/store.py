@@ -385,7 +385,10 @@ class SegmentStore:
             write_whole(self.files, path, use.encode())
 
     def _forget_compactions(self) -> None:
-        """Have all logs compacted from the start: a copy may note a compaction that it lacks. Raises OSError."""
+        """Make compaction start over in every log. Raises OSError.
+
+        A copied folder may record a compaction without having its result.
+        """
         for name in filter(parse_folder_name, self._found):
             folder = f"{self._topics_folder}/{name}"
             if self.files.exists(f"{folder}/{CLEANED_FILE}"):

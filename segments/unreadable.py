@@ -32,7 +32,7 @@ logger = logging.getLogger("walrusmq.segments")
 MAX_LOOK_BYTES = 1 << 20
 """How much log is checked for one consumer. It covers several batches, since many in a row may be bad."""
 MAX_LOOK_S = 0.1
-"""How long records are unpacked, though the first batch always is. After that, only checksums are verified."""
+"""The time limit for unpacking records; the first batch is always unpacked. After it, only checksums are verified."""
 
 
 class Unreadable(NamedTuple):

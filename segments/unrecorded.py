@@ -1,7 +1,7 @@
 """Segments in a partition's folder that the metadata lacks, or describes differently.
 
-They appear after an older copy of the metadata was restored, and in a data folder that was copied while a node used it:
-segments have been sealed and compacted since. The files have the records, so the metadata is updated.
+They appear when an older copy of the metadata is restored, or when a running node's data folder is copied. Either way,
+segments were sealed or compacted after the metadata was saved. The files have the records, so the metadata is updated.
 """
 
 from __future__ import annotations

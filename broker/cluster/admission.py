@@ -28,7 +28,7 @@ VOTER_LOST_S = 600.0
 VOTER_CHECK_S = 0.05
 CHANGE_RETRY_S = 0.1
 CHANGE_TRIES = 20
-"""A membership change waits for the previous one."""
+"""How many times a membership change is tried. It is refused while the previous one is in progress."""
 MAX_HANDED_OUT = 1024
 """How many assigned ids are remembered, in case a node retries."""
 MAX_NODE_ID = 2**31 - 1

@@ -46,8 +46,8 @@ class Cluster:
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes that this node holds.
 
-        ``withdraw`` is called when the cluster has removed this node: it must stop serving clients. ``expelled``
-        follows when its vote isn't needed either, so that it can exit. ``live_until`` is told how long this node may
+        ``withdraw`` is called when the cluster has removed this node: it must stop serving clients. ``expelled`` is
+        called later, when its vote is no longer needed: it can then exit. ``live_until`` is told how long this node may
         believe that it is live, by ``clock.monotonic``; ``inf`` while it is alone.
         """
         self.internal_address: HostPort | None = None
@@ -229,7 +229,7 @@ class Cluster:
             await self._multi_node.have_applied()
 
     async def has_applied(self, index: int) -> None:
-        """Return once this node has applied that entry of the metadata log, or lags by more than half a second."""
+        """Wait until this node has applied that entry of the metadata log, for half a second at most."""
         if self._multi_node is not None:
             await self._multi_node.applied_here.reached(index)
 

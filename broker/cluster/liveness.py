@@ -169,7 +169,7 @@ class SessionWatch:
         return unanswered
 
     def heard(self, node_id: int, incarnation: int, now_s: float, answer_to: Any) -> Refusal | None:
-        """Record a heartbeat. None means that it waits until ``confirmed`` returns it."""
+        """Record a heartbeat, or return why it is refused. A recorded one waits until ``confirmed`` returns it."""
         if self._elected_s is None:
             return Refusal.NOT_CONTROLLER
         session = self._sessions.get(node_id)

@@ -198,7 +198,7 @@ class Membership:
                 return
 
     async def _greet_seeds(self) -> None:
-        """While a node is dead, tell the nodes in ``join`` where this one is.
+        """While any node is dead, tell the nodes in ``join`` where this one is.
 
         The founder has no ``join``. If all addresses changed while it was down, it can't find the others by itself.
         """

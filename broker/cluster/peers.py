@@ -44,7 +44,7 @@ MAX_STRANGERS_LOGGED = 64
 
 
 class Peers:
-    """The node's side of ``internal.listen``: Receiver of its transport, and the Peers of its metadata log."""
+    """Handles ``internal.listen``. It acts as the transport's `Receiver`, and as the metadata log's `Peers`."""
 
     def __init__(
         self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, answers: Answers,

@@ -102,9 +102,9 @@ class Registration:
     async def end(self, timeout_s: float) -> None:
         """End the node's session in the log, then hand over to another live node if this one is the controller.
 
-        The others then don't have to wait for a session to expire or for an election. It takes a command and an
-        election, a few milliseconds each. If there is no majority to do it within ``timeout_s``, they detect the
-        silence instead.
+        The others then don't have to wait for a session to expire or for an election. The command and the handover take
+        a few milliseconds each. If no majority answers within ``timeout_s``, the others have to notice that this node
+        is silent.
         """
         await self.stop()
         log, incarnation = self._proposer.log, self.session.incarnation

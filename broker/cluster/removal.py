@@ -43,7 +43,7 @@ POLL_S = 0.05
 MAX_LISTED_PARTITIONS = 10
 """How many partitions a refusal lists. The rest are only counted."""
 NOTIFY_TIMEOUT_MS = 500
-"""A node that lags by more is removed before it finds out."""
+"""How long a removed node gets to see its removal in the log. After that, it has to ask."""
 HAND_OVER_TIMEOUT_S = 2.0
 """Longer than an election. After this, the handover is retried."""
 
@@ -52,7 +52,7 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
     """Check that a node can be removed now. ``reached`` is the controller and the members that it hears from.
 
     Raises NodeNotRegistered, NodeInUse, LastVoter, NoMajorityLeft. An acknowledged entry is never discarded: a node
-    that holds partitions stays, dead or not, since nobody else has them.
+    that holds partitions can't be removed, even if it is dead, because it has the only copy.
     """
     if node_id in image.removed_nodes:
         raise NodeNotRegistered(f"node {node_id} has already been removed")

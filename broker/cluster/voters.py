@@ -12,7 +12,7 @@ from collections.abc import Set
 from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners
 
 MAX_VOTERS = 7
-"""Three of them may fail. Each command waits for a majority, so more make a cluster slower, and hardly safer."""
+"""Seven voters tolerate three failures. More would be slower and hardly safer: each command waits for a majority."""
 
 
 def next_change(

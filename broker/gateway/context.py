@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 #: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
 LARGE_ANSWERS_SHARE = 0.25
-#: Requests don't carry the address that the client dialed, but it can add that to its id: ``app,via=localhost:4711``.
+#: Requests don't say which address the client dialed. A client can add it to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
 
 

@@ -127,7 +127,7 @@ class _Fetch:
         return size >= self._request.min_bytes
 
     async def _wait(self, shares: dict[int, list[Entry]]) -> bool:
-        """Let the leaders wait for records, until the first one answers. False if all must be read again."""
+        """Let the leaders wait for records, until the first one answers. False if all partitions must be read again."""
         run, scatter = self._context.turns.run, self._scatter
         wait_ms = max(0, round((self._until_s - self._now_s()) * 1000))
         if scatter.unreachable:
@@ -164,7 +164,7 @@ class _Fetch:
             data = self._scatter.results[key]
             data.current_leader = _NO_HINT
             if size and size + len(data.records) > self._max_bytes:
-                data.records = b""  # each node may exceed the limit with one batch, but an answer only once (KIP-74)
+                data.records = b""  # only the first batch may exceed the limit, not each node's first (KIP-74)
             size += len(data.records)
             if session is None or session.must_report(wanted, data, self._is_full):
                 told.append((key, data))

@@ -92,7 +92,7 @@ class Gateway(Listener):
         await end_task(self._watching)
 
     def change_limits(self, limits: ConnectionLimits) -> None:
-        """Apply the node's limits, with equal shares of the memory, and with files for each client's links."""
+        """Apply the node's limits. Clients get equal shares of the memory, and each needs extra files for its links."""
         self._all_limits, files = limits, limits.connections_for_files
         files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
         shared = replace(

@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.gateway")
 CHECK_S = 0.25
 CHECKS_PER_PROBE = 8
 MAX_SILENT_CHECKS = 24
-#: How much is read at a time, except for the rest of a long answer. Each answer in it is handled in the same turn.
+#: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
 RECEIVE_BYTES = 1 << 15
 #: The pauses between tries while nodes disagree about who leads a partition. After the last, the client gets the error.
 RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: How many removals are stored together. Each may go to a different partition, which takes a few milliseconds in all.
+#: How many removals are stored together. They take a few milliseconds, even if each goes to a different partition.
 REMOVALS_PER_BATCH = 200
 
 

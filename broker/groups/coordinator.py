@@ -160,7 +160,7 @@ class GroupCoordinator:
     def group_to_join(self, request: JoinGroupRequest, client_host: str) -> Group | None:
         """Look up a group, creating it for a new member. None if an existing member's group is gone.
 
-        Raises InvalidGroupId, InvalidSessionTimeout, GroupMaxSizeReached, and as `group_of_members`.
+        Raises InvalidGroupId, InvalidSessionTimeout, GroupMaxSizeReached, and the errors of `group_of_members`.
         """
         if request.group_id:
             self._limits.check_session_timeout(request.session_timeout_ms)
@@ -182,7 +182,7 @@ class GroupCoordinator:
         return f"{name}-{uuid.uuid4()}"
 
     def waiting(self, answer_at_stop: Any) -> Deferred:
-        """A Deferred to give a group as ``to``; a stop resolves it with ``answer_at_stop``."""
+        """Create a Deferred to pass to a group as ``to``. At shutdown, it resolves to ``answer_at_stop``."""
         deferred = Deferred()
         self._waiting[deferred] = answer_at_stop
         return deferred
@@ -205,7 +205,7 @@ class GroupCoordinator:
     async def delete(self, group_id: str) -> None:
         """Forget a group and its offsets, even if members may be about to join.
 
-        Raises what `group` does, GroupIdNotFound, NonEmptyGroup.
+        Raises GroupIdNotFound, NonEmptyGroup, and the errors of `group`.
         """
         group = self.group(group_id)
         if group is None:

@@ -344,7 +344,7 @@ class Group:
         self._start_or_continue_rebalance(now_ms)
 
     def _take_over(self, old_id: str, new: Member) -> Member:
-        """Replace a static member by the client that came back for it. Fence the old one and return it."""
+        """Replace a static member with its new instance. Fence the old one and return it."""
         assert new.instance_id is not None
         self._answers.fail(old_id, FencedInstanceId(f"a newer member has the instance id {new.instance_id}"))
         old = self.members[old_id]

@@ -28,7 +28,7 @@ OFFSET_BYTES = 300
 MAX_PLACES_KEPT = 16_384
 """The size of the cache from group id to partition, which every heartbeat needs."""
 MAX_KEPT_LENGTH = 255
-"""Longer ids are hashed each time: a client could make the node keep half a gigabyte of them."""
+"""Longer group ids aren't cached, or a client could make the node keep half a gigabyte of them."""
 _PREFIX = Struct(">h")
 _KEY_TYPES = {number: kind for kind, number in RECORD_TYPES.items()} | {0: OffsetCommitKey}
 _VALUE_TYPES: dict[type, type] = {OffsetCommitKey: OffsetCommitValue, GroupMetadataKey: GroupMetadataValue}

@@ -253,7 +253,7 @@ class _Wait:
         self.has_answered = False
 
     def begin(self, until_s: float) -> None:
-        """Time out at this monotonic second if the sync hasn't finished."""
+        """Time out if the sync hasn't finished by ``until_s``, on the monotonic clock."""
         self._bucket = self._deadlines.add(self, until_s, self._timed_out)
 
     def ended(self, error: KafkaError | None) -> None:

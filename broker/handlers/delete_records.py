@@ -75,7 +75,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
 def _plan(node: Services, name: str, index: int, offset: int) -> _Move:
     """The partition's new start offset.
 
-    Raises what `led_partition` raises, InvalidTopic, PolicyViolation or OffsetOutOfRange.
+    Raises InvalidTopic, PolicyViolation, OffsetOutOfRange, and the errors of `LedPartitions.find`.
     """
     partition = node.led.find(name, index, NO_EPOCH)
     if is_internal(name):

@@ -52,7 +52,11 @@ async def _describe(context: Context, name: str, index: int, limit: int) -> Part
 
 
 async def _producers(context: Context, name: str, index: int, limit: int) -> list[ProducerState]:
-    """Raises InvalidTopic, InvalidRequest for more than ``limit``, and what `led_partition` and `load` raise."""
+    """A partition's producers.
+
+    Raises InvalidTopic, InvalidRequest if there are more than ``limit``, and the errors of `LedPartitions.find` and
+    `Partition.load`.
+    """
     node = context.node
     if name not in node.image.topics_by_name:
         raise missing_topic(name)

@@ -48,7 +48,7 @@ ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LE
 READ_COMMITTED = 1
 #: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
-#: A fetch of more partitions is processed in slices.
+#: A fetch of more partitions than this is processed in slices.
 SHORT_PARTITIONS = 200
 #: A fetch with this client id waits only until the next request comes on its connection. A gateway waits on several
 #: nodes for one client, and needs all connections back as soon as one node has answered.
@@ -307,7 +307,7 @@ class Fetch:
 
     @staticmethod
     def _diverges(partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
-        """Whether the client followed a log that ends earlier here (KIP-595)."""
+        """Whether the client's log has diverged from this one. If so, report where in ``data`` (KIP-595)."""
         end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
         if end is None:
             raise OffsetOutOfRange(f"no segment has the epoch {wanted.last_fetched_epoch}")

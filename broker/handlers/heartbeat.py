@@ -14,7 +14,7 @@ from walrusmq.protocol.messages.heartbeat import HeartbeatRequest, HeartbeatResp
 #: The key and version precede the correlation id, the only field that changes within a generation.
 CORRELATION_ID_AT = 4
 CORRELATION_ID_END = 8
-#: A longer heartbeat is decoded each time: a connection would hold 200 KB for the longest one.
+#: A longer heartbeat isn't remembered, or a connection could hold up to 200 KB for it.
 MAX_REMEMBERED_BYTES = 4000
 _CORRELATION_ID = struct.Struct(">i")
 

@@ -193,7 +193,7 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
 
 
 def _with_operations(topic: MetadataResponseTopic) -> MetadataResponseTopic:
-    """A copy, since entries are shared between answers; an unknown id has no operations."""
+    """Copy a shared entry, and add the authorized operations. An unknown topic id has none."""
     return MetadataResponseTopic(
         error_code=topic.error_code,
         name=topic.name,

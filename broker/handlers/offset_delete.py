@@ -33,7 +33,7 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
     async for topic in context.turns.each(request.topics):
         known = node.image.topics_by_name.get(topic.name)
         if known is not None and not topic.partitions:
-            continue  # like Kafka, which also reports one that doesn't exist
+            continue  # as in Kafka, a topic without partitions is reported only if it doesn't exist
         answered = OffsetDeleteResponseTopic(name=topic.name)
         response.topics.append(answered)
         async for partition in context.turns.each(topic.partitions):

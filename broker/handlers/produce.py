@@ -398,8 +398,8 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
 def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     """Add the current leader for each partition that this node doesn't lead.
 
-    Do so even if the next leader has stored the batch: librdkafka then goes there at once. After an error it would
-    wait.
+    Do so even if the new leader has stored the batch. librdkafka then switches to it at once, whereas it would back off
+    after an error.
     """
     leaders = set()
     for topic in response.responses:

@@ -47,7 +47,7 @@ Refusal = Callable[[TopicProduceData, Partition, KafkaError, int, Context], Any]
 
 
 class AnswerForm:
-    """The whole frame of the response for one partition in one version, made in one call."""
+    """Builds the whole frame of a single-partition response in one call, for one API version."""
 
     __slots__ = ("after", "before", "pack", "size")
 

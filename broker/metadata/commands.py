@@ -205,10 +205,10 @@ class AllocateProducerIds:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class CompactSegment:
-    """A sealed segment has a new log, with these facts, in which superseded records are gone.
+    """A sealed segment was rewritten without its superseded records. These are the facts of its new log.
 
-    Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment leaves the chain. It is
-    refused unless the generation is newer than the current one, so a repeat has no effect.
+    Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment leaves the chain. The
+    command is refused unless the generation is newer than the current one, so a repeat has no effect.
     """
 
     topic_id: bytes = field(Uuid, "0+")

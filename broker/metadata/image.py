@@ -148,8 +148,11 @@ class ClusterImage:
         self.topics: dict[bytes, TopicImage] = {}
         self.topics_by_name: dict[str, TopicImage] = {}
         self.deleted_topics: dict[bytes, None] = {}
-        """Ids of the topics that were deleted last, in that order. Their files may be removed. Those of any other topic
-        that isn't in the image are kept: the image may be an older copy."""
+        """Ids of the most recently deleted topics, oldest first.
+
+        Their files may be removed. The files of any other unknown topic are kept, because the image may be an older
+        copy.
+        """
         self.node_configs: dict[str, dict[str, str]] = {}
         """Configs by node id as a string. The key "" holds those for all nodes."""
         self.partition_count = 0
@@ -417,8 +420,8 @@ class ClusterImage:
     def _first_epoch(self, index: int) -> int:
         """The leader epoch of partitions that the command ``index`` creates: above that of any deleted partition.
 
-        librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one it has seen. A command
-        raises an epoch by at most one, so no epoch exceeds the index of the last command.
+        librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one it has seen. A new
+        epoch is either the previous one plus one, or a segment's id. So no epoch exceeds the index of the last command.
         """
         return min(index, HIGHEST_FIRST_EPOCH) if self.deleted_topics else FIRST_EPOCH
 

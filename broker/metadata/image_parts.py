@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.commands import CompactSegment, RolloverReason, Ro
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
-"""After these even the same leader gets a new epoch: its data beyond the seal is gone, and clients must notice."""
+"""These raise the epoch even if the leader stays, so that clients notice that the data beyond the seal is gone."""
 
 Address = tuple[str, int]
 

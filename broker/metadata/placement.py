@@ -102,7 +102,7 @@ def is_draining(image: ClusterImage, node_id: int) -> bool:
 
 
 def is_compacted(topic: TopicImage, settings: Settings) -> bool:
-    """Whether all segments of each of the topic's partitions belong on one node: the cleaner compares their keys."""
+    """Whether the topic is compacted. If so, a partition's segments belong on one node, which compares their keys."""
     return COMPACT in topic.configs.get("cleanup.policy", settings.log_cleanup_policy)
 
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
 
 SNAPSHOT_VERSION = 4
-"""1 added the generations of sealed segments, 2 which nodes are live, 3 which were removed, 4 deleted topics."""
+"""Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics."""
 _PREFIX = struct.Struct(">h")
 
 

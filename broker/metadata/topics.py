@@ -30,7 +30,7 @@ if TYPE_CHECKING:
         CreatableTopicConfig,
     )
 
-#: Kafka's limit: a folder's name must hold the topic's, a dash and the partition.
+#: Kafka's limit: the topic name, a dash and the partition index must fit in a folder name.
 MAX_NAME_LENGTH = 249
 #: Kafka's limit for one CreateTopics request: everything in it is applied together.
 MAX_PARTITIONS_PER_REQUEST = 10_000

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 MAX_VIEWERS = 16
 """The limit on open pages. Further ones get an error, so that probes and scrapes can still connect."""
 MAX_WAITING = 16
-"""Clients that wait for the same page. Some pages take seconds, and must leave connections for probes."""
+"""The limit on clients waiting for one page. Some pages take seconds, and probes must still be able to connect."""
 STATIC = {
     path: (files(__package__).joinpath("static", name).read_bytes(), f"{content_type}; charset=utf-8")
     for path, name, content_type in (

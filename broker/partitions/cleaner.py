@@ -71,7 +71,7 @@ class Cleaner:
             await self._rounds.stop()
 
     async def compact_all(self) -> None:
-        """Compact every partition that has new sealed segments, however small a share of it they are.
+        """Compact every partition that has new sealed segments, however little of its log is new.
 
         Raises the error if a partition can't be compacted.
         """

@@ -44,7 +44,7 @@ async def move_active_partitions(
 
 
 def _may_move(partition: Partition) -> bool:
-    """Whether a partition moves. Of compacted topics, only the groups' does: a move copies all segments."""
+    """Whether a partition moves. Compacted ones stay, except ``__consumer_offsets``: a move copies all segments."""
     config = partition.config
     return partition.is_open and (config.travels or (config.is_reserved and config.rotates))
 

@@ -1,7 +1,7 @@
 """At startup, records the segments that exist on this node's disk but not in the metadata.
 
-They appear after an older copy of the metadata was restored, and in a data folder that was copied while a node used it:
-segments have been sealed and compacted since. This runs before any partition is opened.
+They appear when an older copy of the metadata is restored, or when a running node's data folder is copied. Either way,
+segments were sealed or compacted after the metadata was saved. This runs before any partition is opened.
 """
 
 from __future__ import annotations

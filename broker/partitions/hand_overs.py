@@ -38,8 +38,8 @@ TIMEOUT_MS = 5_000
 PASS_ON_S = 0.25
 """How long a node accepts records for a partition that it doesn't lead any more.
 
-Its answers name the next leader: librdkafka then goes there at once. Clients that only learn it from an error get one
-afterwards.
+Its responses name the new leader, and librdkafka switches to it at once. Clients that switch only after an error get
+one when this time is up.
 """
 MAX_PASSED_ON_BYTES = 1 << 25
 """The limit on unacknowledged forwarded bytes. Beyond it, clients are redirected to the new leader."""

@@ -83,7 +83,7 @@ class Monitor:
                 await asyncio.sleep(0)
 
     async def _try_metadata_log(self) -> None:
-        """Find out whether the metadata log can be written again, by a command that changes nothing.
+        """Propose a command that changes nothing, to find out whether the metadata log can be written again.
 
         Otherwise an unready node might never get the request that shows that it has recovered.
         """

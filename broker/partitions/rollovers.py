@@ -88,7 +88,7 @@ class Rollovers:
             sealed = await seal(partition)
         except SegmentGone:
             return
-        if partition.log.is_rewound:  # consumers may have seen what a failed sync lost: they must be able to tell
+        if partition.log.is_rewound:  # a failed sync lost records that consumers may have seen, so they must be told
             reason = "recovery"
         has_failed = False
         while self._is_wanted(partition, sealed.id):

@@ -20,8 +20,8 @@ OTHER_FILES = 192
 #: Tried in this order if the soft limit can't be raised to the hard one (macOS says "unlimited" and then refuses it).
 FALLBACK_FILE_LIMITS = (65_536, 10_240)
 
-#: New objects that trigger a young collection, and how many collections each older generation sits out. The oldest then
-#: scans about 12,000 objects, which takes 5 ms.
+#: How many new objects trigger a young collection, and how many collections each older generation skips. Collecting the
+#: oldest generation then scans about 12,000 objects, which takes 5 ms.
 GARBAGE_THRESHOLDS = (3_000, 1, 0)
 #: The whole heap is scanned only after it has doubled, and has grown by this many objects (about 150 MB).
 FULL_SCAN_GROWTH = 2_000_000

@@ -16,14 +16,14 @@ HostPort = tuple[str, int]
 WILDCARDS = ("0.0.0.0", "::", "")
 LOOPBACK_PREFIXES = ("127.", "::1", "localhost", "::ffff:127.")
 UNPACED = b"reno"
-"""Available on every Linux, without privileges."""
+"""A congestion control algorithm that doesn't pace. Every Linux allows it without privileges."""
 ESTABLISHED = 1
 """Linux's number for a connection that both ends hold open, the first byte of its TCP_INFO."""
 LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
-#: Wanted for each socket, where the kernel allows it: fewer wake-ups for large batches.
+#: The buffer size for each socket, if the kernel allows it. Large batches then cause fewer wake-ups.
 SOCKET_BUFFER_BYTES = 1 << 22
-#: Only recent Linux is relied on to wake a reader whose low-water mark is above what the peer may send.
+#: We trust only recent Linux to wake a reader whose low-water mark is above what the peer may send.
 HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall(r"\d+", os.uname().release)] >= [5, 15]
 
 
@@ -35,7 +35,7 @@ def is_loopback(host: str) -> bool:
 def is_on_this_machine(host: str) -> bool:
     """Whether "localhost" refers to this machine for a client at this address.
 
-    In a container, "this machine" is the one that runs it: connections through a mapped port come from the gateway.
+    In a container, "this machine" is the host. Its connections to a mapped port come from the default gateway.
     """
     return is_loopback(host) or host.removeprefix("::ffff:") == _default_gateway()
 

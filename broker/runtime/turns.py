@@ -65,7 +65,7 @@ class Turns:
         self._ends_s = 0.0
         """When the current turn ends. Its owner may do several things until then."""
         self.large_response = TaskLock()
-        """Held while a large response is built and encoded. If they took turns, all would be in memory at once."""
+        """Held while a large response is built and encoded, so that several aren't in memory at once."""
 
     async def next(self) -> None:
         """Wait until it is the caller's turn again."""

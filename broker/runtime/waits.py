@@ -94,7 +94,7 @@ class Alarms:
 
     The call is never early. It may be `ALARM_GRAIN_MS` late, or more if many alarms fire at once.
 
-    A postponed deadline isn't searched for. The old one fires, and the alarm is armed again then.
+    Postponing a deadline doesn't move the alarm: it fires at the old time, and is then armed again.
     """
 
     __slots__ = ("_armed", "_heap", "_is_stopped", "_now_ms", "_ring", "_timer", "_timer_ms")

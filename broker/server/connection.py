@@ -37,7 +37,7 @@ _API_KEY = Struct(">h")
 PREFIX_BYTES = 4
 #: The shortest request header: key, version, correlation id and a null client id. A shorter frame is invalid.
 LEAST_FRAME_BYTES = 10
-#: Answers that are ready are sent together, at the latest when they have this many pieces.
+#: Answers that are ready are sent together. They are flushed once they have this many pieces.
 FLUSH_AT_PARTS = 256
 #: This much usually arrives in one piece.
 PACKET_BYTES = 1 << 16
@@ -317,14 +317,14 @@ class Connection(asyncio.BufferedProtocol):
         self.memory.kept_bytes += len(rest)
         if self._backlog is not None:
             rest = memoryview(bytearray(self._backlog) + rest)
-        # a large request has a buffer that nobody else gets
+        # a large request has its own buffer, so it needn't be copied
         self._backlog = rest if len(rest) > LARGEST_POOLED_BYTES else memoryview(bytearray(rest))
         self._pause_reading()
         if self._on_next_request is not None:
             self.on_next_request(self._on_next_request)
 
     def on_next_request(self, callback: Callable[[], None]) -> None:
-        """Call back once, when a request has to wait for an earlier one, or already does."""
+        """Call back once, as soon as a request is waiting behind an earlier one."""
         self._on_next_request = callback if self._backlog is None else None
         if self._backlog is not None:
             self._listener.loop.call_soon(callback)

@@ -35,7 +35,7 @@ ACCEPT_BACKLOG = 1024
 ACCEPTS_PER_TURN = 32
 #: How often idle connections are closed.
 IDLE_CHECK_S = 1.0
-#: Between those checks, unread responses may exceed max.buffered.bytes by this much. That is checked more often.
+#: Between those checks, unread responses may exceed max.buffered.bytes by this much. A faster check enforces it.
 UNREAD_BURST_BYTES = 1 << 27
 UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has left.
@@ -96,7 +96,7 @@ class Listener:
         self._unread_timer: asyncio.TimerHandle | None = None
         self._sending: list[Connection] = []
         self._busy: deque[Callable[[], None]] = deque()
-        #: How long a connection may handle requests before others have their turn; none while some wait for theirs.
+        #: How long a connection may handle requests before others get a turn. It is 0 while any are waiting.
         self.turn_s = MAX_TURN_S
         self._is_alone = True
         self._last_alone_at = float("-inf")
@@ -123,7 +123,7 @@ class Listener:
         """Start to accept connections."""
         assert self._socket is not None
         self.loop = asyncio.get_running_loop()
-        # if it started to serve at once, it would suspend first, and a cancelled caller couldn't close it
+        # start serving separately: otherwise a caller that is cancelled here could never close the server
         self._server = await self.loop.create_server(
             lambda: Connection(self, self.dispatcher),
             sock=self._socket,
@@ -162,7 +162,10 @@ class Listener:
             await asyncio.sleep(0)
 
     def opened(self, connection: Connection) -> None:
-        """Admit a new connection. Beyond a limit an idle one is closed for it; if none is idle, it is refused."""
+        """Admit a new connection, or refuse it if its address has too many.
+
+        At the limit on all connections, an idle one is closed to make room. If none is idle, the new one is refused.
+        """
         self.connections.add(connection)
         self._silent[connection] = None
         self._by_address[connection.peer_host] += 1

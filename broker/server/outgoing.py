@@ -110,7 +110,7 @@ class Outgoing:
         self.parts: deque[Any] = deque()
         self.slots: deque[Slot] = deque()
         self.unanswered_bytes = 0
-        #: Whether only Produce requests are pending, so that another may begin, and whether one blocks all others.
+        #: Whether only Produce requests are pending, so another may begin; and whether a request blocks all others.
         self.is_produce_only = False
         self.is_exclusive = False
         #: Whether the client reads too slowly, so that nothing can be sent.

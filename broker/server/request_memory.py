@@ -39,7 +39,7 @@ Buffer = bytearray | mmap
 def enlarged(size_bytes: int, needed_bytes: int) -> int:
     """The size of the next buffer for a frame that has filled its buffer.
 
-    It is copied up to `LARGEST_POOLED_BYTES`, and has its whole size after that.
+    The buffer doubles until it reaches `LARGEST_POOLED_BYTES`. The next one fits the whole frame.
     """
     return needed_bytes if size_bytes >= LARGEST_POOLED_BYTES else min(needed_bytes, 2 * size_bytes)
 
@@ -47,7 +47,8 @@ def enlarged(size_bytes: int, needed_bytes: int) -> int:
 class BufferPool:
     """Reusable buffers, in sizes of powers of two.
 
-    Larger ones are mapped, so that the system clears a page when it is first written, and not all at once.
+    Buffers that are too large for the pool are mapped, so the system clears each page when it is first written, and not
+    all of them at once.
     """
 
     __slots__ = ("_free", "lent_bytes", "pooled_bytes")
@@ -164,7 +165,10 @@ class RequestMemory:
         return buffer
 
     def end_frame(self, buffer: Buffer) -> None:
-        """Take back the buffer of a handled frame. If it fits, it receives next, since it is in the CPU's cache."""
+        """Take back the buffer of a handled frame.
+
+        If it is the right size, it becomes the receive buffer, because it is already in the CPU's cache.
+        """
         if len(buffer) == RECEIVE_BUFFER_BYTES:
             buffer, self._receive_buffer = self._receive_buffer, buffer
         self.pool.give_back(buffer)

@@ -170,7 +170,7 @@ class Traces:
             self._finish()
 
     def note_closed(self) -> None:
-        """Finish all traces: a request whose client gave up is the slowest kind."""
+        """Finish all traces. Requests whose client gave up count too, because they are the slowest."""
         while self._waiting:
             self._end_wait()
         self._finish()

@@ -82,7 +82,7 @@ def select(rows: Iterable[ConfigRow], names: list[str] | None) -> list[ConfigRow
 def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at: HostPort) -> list[ConfigRow]:
     """All configs of a node by name. Those that can't be changed while it runs are read-only.
 
-    ``reached_at``: the node's own address of the client's connection.
+    ``reached_at`` is the address at which the client reached this node.
     """
     from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
 

@@ -10,11 +10,12 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.settings.value_types import ConfigType, Integer, ValueType
 
-#: The prefix of our variables. An unknown name after it is a spelling mistake and stops the start.
+#: The prefix of our variables. An unknown name after it is a typo, and the node refuses to start.
 ENVIRONMENT_PREFIX = "WALRUS_"
 #: The prefix that people expect from the command's name.
 MISTAKEN_PREFIX = "WALRUSMQ_"
-#: How similar (0 to 1) a name after it must be to a setting to stop the start. Other programs may use the prefix too.
+#: Other programs may use that prefix too. So the node refuses to start only if the rest of the name is this similar (0
+#: to 1) to a setting.
 MISTAKEN_LIKENESS = 0.8
 #: Names the settings file. It isn't a setting, since a file can't name itself.
 CONFIG_VARIABLE = "WALRUS_CONFIG"

@@ -159,7 +159,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = {
 
 #: The attribute of `Settings` that applies if the topic doesn't set the config.
 _ATTRIBUTES = {name: SETTINGS[config.node_config or name].attribute for name, config in TOPIC_CONFIGS.items()}
-#: Kafka lists no default for these, since ``log.retention.hours`` and the like have it.
+#: Kafka lists no default for these, because it takes their defaults from settings such as ``log.retention.hours``.
 _UNSET_IN_KAFKA = frozenset(("flush.ms", "retention.ms", "segment.ms"))
 
 

@@ -1,4 +1,4 @@
-"""Kafka 4.4's settings that have no effect here, of brokers and of topics.
+"""Kafka 4.4's broker and topic settings that have no effect here.
 
 They are accepted, kept and shown, so that scripts written for Kafka keep working. A few are refused unless they have
 their default: ignoring them would break a promise about data, such as who may read it.

@@ -351,10 +351,11 @@ class RaftNode:
         return self._leadership is not None or now_s < self._leader_heard_s + self.config.election_least_s
 
     def _may_campaign(self) -> bool:
-        """Voters may. So may a former voter whose change isn't known to be committed: only it may have that entry.
+        """Whether this node may start an election.
 
-        In that case no other node can win, and without a leader nothing is committed any more (thesis §4.2.2). Its own
-        vote counts only if it is still a voter.
+        Voters may. So may a former voter, until it knows that the change is committed. It might be the only node with
+        that entry: no other could win then, and nothing would ever be committed (thesis §4.2.2). A node's own vote
+        counts only if it is still a voter.
         """
         if self.node_id in self.configuration.voters:
             return True

@@ -165,7 +165,7 @@ class Mark(NamedTuple):
 
 
 class ReadDone(NamedTuple):
-    """A confirmed read index: answer the read once it is applied. None if this node doesn't lead any more."""
+    """Answer the read once ``read_index`` is applied. The index is None if this node doesn't lead any more."""
 
     read_id: int
     read_index: int | None

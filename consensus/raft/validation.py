@@ -39,7 +39,7 @@ def _fault_in_entries(last_index: int, last_term: int, entries: Iterable[Entry],
 
 
 def _fault_in_configuration(payload: bytes) -> str | None:
-    """A snapshot of a group that never had a second member has none."""
+    """What is wrong with an encoded configuration. It may be empty, if the group never had a second member."""
     if payload:
         try:
             decode_configuration(payload)

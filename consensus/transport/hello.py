@@ -46,7 +46,7 @@ _PROOF_ID = 2
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who a node says it is: ``node_id`` -1 and ``cluster_id`` None before it has joined.
+    """Who a node says it is. Until it has joined, ``node_id`` is -1 and ``cluster_id`` is None.
 
     ``incarnation`` is 0 before the node has registered; ``start_id``, 16 bytes, is generated at each start of the
     process; ``reached_at`` is where others reach it, if it knows.
@@ -84,7 +84,7 @@ class DialerHello:
     def __init__(
         self, identity: Identity, purpose: Purpose, expected_node_id: int, secret: Secret | None, nonce: bytes
     ) -> None:
-        """``expected_node_id`` -1: whoever listens there; ``nonce``: 32 bytes that were never used before."""
+        """An ``expected_node_id`` of -1 accepts any node. ``nonce`` is 32 bytes that were never used before."""
         assert len(nonce) == NONCE_BYTES
         self.peer: Peer | None = None
         self._identity = identity

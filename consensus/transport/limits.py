@@ -28,7 +28,7 @@ class TransportLimits:
     join_frame_bytes: int = JOIN_FRAME_BYTES
     #: All accepted connections. Each node may have one for each purpose.
     connections: int = 1024
-    #: Accepted connections before the end of their hello. One more replaces the oldest.
+    #: Accepted connections that haven't finished their hello. At the limit, a new one replaces the oldest.
     unproven_connections: int = 64
     #: Accepted connections of nodes that want to join.
     join_connections: int = 16

@@ -39,9 +39,10 @@ class Link:
         when_changed: Callable[[Link], None],
         is_expected: Callable[[Link], bool],
     ) -> None:
-        """``dial`` connects and says hello, or raises TransportError; ``when_changed``: up or down.
+        """``dial`` connects and says hello, or raises TransportError.
 
-        ``is_expected`` says whether it is worth a warning that the node can't be reached.
+        ``when_changed`` is called when the link goes up or down. ``is_expected`` says whether to warn if the node can't
+        be reached.
         """
         self.node_id = node_id
         self.address = address
@@ -77,7 +78,7 @@ class Link:
         self._wake.set()
 
     def stop(self) -> None:
-        """Stop connecting, and close the connection soon. ``ended`` returns then."""
+        """Stop connecting, and close the connection soon. Use ``ended`` to wait for that."""
         if self._task is not None:
             self._task.cancel()
 

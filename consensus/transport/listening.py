@@ -1,7 +1,7 @@
 """Closes a listening address without losing a connection that asyncio is just accepting.
 
-An accepted socket becomes a connection some turns of the loop later, in a task of its own that fails on a closed server
-(``Server._attach``): the socket stays open then, and the client waits forever.
+An accepted socket becomes a connection a few turns of the loop later, in a separate task. That task fails if the server
+is closed by then (``Server._attach``). The socket would stay open, and the client would wait forever.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Handles what other nodes send. The transport is given one."""
+"""The interface through which the transport delivers what other nodes send."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """The two sparse indexes of a segment: by offset and by time. Appends and rebuilds fill them the same way.
 
-The offset index has a batch for each 4 KiB of log. Its entries are batch boundaries, so they serve both ends of a read:
-the place to start walking from, and the place to stop. The time index has an entry beside each: (T, o) says that no
-batch before offset o has a timestamp above T. Timestamps may decrease, but their running maximum never does.
+The offset index has an entry for each 4 KiB of log. Its entries are batch boundaries, so they serve both ends of a
+read: the place to start walking from, and the place to stop. The time index has an entry beside each: (T, o) says that
+no batch before offset o has a timestamp above T. Timestamps may decrease, but their running maximum never does.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class SegmentIndexes:
 
 
 class OffsetIndex:
-    """Ascending (offset, position) pairs of batches; positions are 64 bit, offsets absolute at the interface.
+    """Ascending (offset, position) pairs of batches. Positions have 64 bits. Methods use absolute offsets.
 
     The segment's first batch needs no entry: without one, the answer is its first offset at position 0.
     """

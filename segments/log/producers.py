@@ -4,8 +4,8 @@ It has no I/O: batches go in, a verdict comes out. The rules and codes are Kafka
 repeat of one of the last five batches is recognised by its first and last sequence number; one that is older looks like
 a gap.
 
-Kafka remembers any number of producers until they expire. Here the number is limited. Eviction starts with the address
-that has the most producers, and with its connection that has the most. So one client can't evict the others.
+Kafka remembers any number of producers until they expire. Here the number is limited. Eviction picks the address with
+the most producers, and then that address's connection with the most. So one client can't evict the others.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ MAX_PRODUCERS = 5_000
 An evicted producer may start at any sequence number, so a late retry would be stored.
 """
 MAX_PRODUCERS_IN_ALL = 500_000
-"""Producers remembered for all partitions of a node, about 250 MB. Past it, partitions with more than their share have
-no room for more."""
+"""The limit on producers in all partitions of a node (about 250 MB).
+
+Beyond it, a partition can add one only if it has less than its share.
+"""
 FORGOTTEN_SHARE = 10
 """At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
 UNKNOWN_SENDER = 0

@@ -1,8 +1,8 @@
 """Recovers an open segment's log at startup, by scanning it from its last trusted point.
 
-After a clean stop the trusted point is the exact end, and nothing is scanned. After any other, the log is read from the
-last checkpoint on, and synced before anybody sees it. A torn tail is cut off. A damaged stretch with intact batches
-after it is set aside (see `damage`).
+After a clean stop the trusted point is the exact end, and nothing is scanned. After an unclean stop, the log is read
+from the last checkpoint on, and synced before anybody sees it. A torn tail is cut off. A damaged stretch with intact
+batches after it is set aside (see `damage`).
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class LogRecovery:
         *,
         has_lost_power: bool = False,
     ) -> None:
-        """`has_lost_power`: writes that weren't synced may have reached the disk in part, the later ones first."""
+        """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order."""
         self._files = files
         self._has_lost_power = has_lost_power
         self._folder = log.folder
@@ -181,7 +181,7 @@ class LogRecovery:
         self._make_durable(fd, begin)
 
     def _make_durable(self, fd: int, begin: int) -> None:
-        """Sync what was found from `begin` on. Where a sync has failed before, it is written again first.
+        """Sync what was found from `begin` on. If an earlier sync failed, rewrite the data first.
 
         After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """

@@ -1,4 +1,4 @@
-"""The log file of a sealed segment: checked against its facts when it is first needed, its indexes loaded when needed.
+"""The log file of a sealed segment. It is checked against its facts on first use, and its indexes load on demand.
 
 The facts are exact, so any extra bytes in the file are ignored. A short or missing file is damaged: its intact parts
 stay readable, and reads skip the gaps.
@@ -30,7 +30,7 @@ logger = logging.getLogger("walrusmq.segments")
 INLINE_REBUILD_BYTES = 4 << 20
 """Up to this size, an index is rebuilt while the read waits. Larger ones are rebuilt in the background."""
 MAX_INDEX_CACHE_BYTES = 16 << 20
-"""Enough for the indexes of several GB of log that is being read; one of 100 MB takes up to 0.6 MB."""
+"""Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.6 MB."""
 ENTRY_OVERHEAD_BYTES = 1024
 """The objects around an index, so that many empty ones are bounded too."""
 
