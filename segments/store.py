@@ -423,7 +423,7 @@ class SegmentStore:
         if not (point.is_about(log.facts) and point.position and self.files.size_of(log.file.path) is None):
             return False
         logger.error(
-            "%s (%s) is gone, and with it its entries from offset %d to %d: put it back and start again, or delete the"
+            "%s (%s) is gone, along with its entries from offset %d to %d: put it back and start again, or delete the"
             " topic; until then it can't be written or read there",
             log.file.path,
             log.folder.topic,

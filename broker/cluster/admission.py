@@ -72,10 +72,10 @@ class Admission:
         except (NotLeader, ChangeRefused, KafkaError) as error:
             return self._answer_join(ErrorCode.REQUEST_TIMED_OUT, str(error))
         if known is None:
-            logger.info("node %d joins from %s:%d", node_id, request.host, request.port)
+            logger.info("node %d joined from %s:%d", node_id, request.host, request.port)
             if len(log.core.configuration.members) == 2:
                 logger.warning(
-                    "with two nodes, only node %d can be the controller: add a third one, and any of them may fail",
+                    "with two nodes, only node %d can be the controller: add a third to tolerate a node failure",
                     self._me.node_id,
                 )
         return self._answer_join(ErrorCode.NONE, None, node_id)

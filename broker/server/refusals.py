@@ -42,4 +42,4 @@ class LogBudget:
             return None
         self._lines += 1
         left_out, self._left_out = self._left_out, 0
-        return f" ({left_out} more like this before)" if left_out else ""
+        return f" ({left_out} similar lines suppressed)" if left_out else ""

@@ -53,7 +53,7 @@ class Recovery:
         if self.cut_bytes:
             parts.append(f"{self.cut_bytes} cut at the end ({self.cut_reason})")
         if self.rebuilt:
-            parts.append(f"made again: {', '.join(self.rebuilt)}")
+            parts.append(f"rebuilt: {', '.join(self.rebuilt)}")
         return ", ".join(parts)
 
 

@@ -315,7 +315,7 @@ def test_log_lines_about_invalid_requests_are_rate_limited(tmp_path: Path, caplo
             async with await Wire.to(node) as wire:
                 wire.writer.write(b"GET / HTTP/1.1\r\n\r\n")
                 assert await wire.is_closed_by_peer()
-            assert warnings(caplog)[-1].endswith(f"({2 * listener.CLOSING_LINES_PER_S} more like this before)")
+            assert warnings(caplog)[-1].endswith(f"({2 * listener.CLOSING_LINES_PER_S} similar lines suppressed)")
 
     asyncio.run(scenario())
 

@@ -9,7 +9,7 @@ def test_lines_beyond_the_limit_are_suppressed_and_counted() -> None:
     budget = LogBudget(2)
     flood = [budget.take(10 + n / 100) for n in range(50)]
     assert flood == ["", ""] + [None] * 48
-    assert budget.take(11.0) == " (48 more like this before)"
+    assert budget.take(11.0) == " (48 similar lines suppressed)"
     assert budget.take(11.1) == ""
     assert budget.take(11.2) is None
 

@@ -366,7 +366,7 @@ async def test_a_log_missing_after_a_clean_stop_keeps_its_end_offset_and_can_be_
         store = a_store(tmp_path)
         partition = a_partition(store)
         (line,) = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
-        assert f"{path} (t) is gone, and with it its entries from offset 0 to 2: put it back" in line
+        assert f"{path} (t) is gone, along with its entries from offset 0 to 2: put it back" in line
         assert (partition.high_watermark, partition.log_end_offset) == (3, 3)
         with pytest.raises(KafkaStorageError, match="No such file"):
             append(partition, "d")
