@@ -1,6 +1,8 @@
 """One partition on the node that leads it: appends to the open segment, their acknowledgement, the next segment.
 
-All calls are made on the event loop's thread, and most are synchronous.
+An append has three steps: `place` checks the batch and gives it its offsets, the batch is written, and `finish_append`
+makes it part of the log. Only the first step and the disk can refuse a batch. All calls are made on the event loop's
+thread, and most are synchronous.
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ import logging
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import NamedTuple
+from typing import NamedTuple, final
 
 from walrusmq.protocol.errors import (
     InvalidTimestamp,
@@ -57,6 +59,7 @@ class SegmentStopped(NotLeaderOrFollower):
     """The open segment no longer accepts appends, so nothing was written. The next segment opens shortly."""
 
 
+@final
 class Appended(NamedTuple):
     """What an append did. A duplicate has the offsets of its original and is acknowledged when that one is."""
 
@@ -68,8 +71,9 @@ class Appended(NamedTuple):
     """Whether it is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
 
-PLACED = Appended(-1, -1, -1, False)
-"""Returned by an append that leaves the write to a thread (see `SlowWrites`). Nothing has changed yet."""
+Placed = tuple[int, int, int, int, int, int, int]
+"""A batch that is ready to be written. It is a plain tuple, because that is faster: size, entries, largest timestamp,
+log append time, and the producer's id, epoch and first sequence number."""
 
 
 class Partition(PartitionLog):
@@ -164,15 +168,28 @@ class Partition(PartitionLog):
         the topic's limits. Whatever is raised, nothing was written.
         """
         if not self.is_open:
-            raise self._stopped()
+            raise self.stopped()
         return _new_tuple(Appended, self.append_fields(batch, now_ms, sender))
 
-    def append_fields(
-        self, batch: memoryview, now_ms: int, sender: int, is_checked: bool = False
-    ) -> tuple[int, int, int, bool]:
-        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`.
+    def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
+        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`."""
+        placed = self.place(batch, now_ms)
+        if type(placed) is Appended:
+            return placed
+        started = perf_counter()
+        try:
+            self.log.write(batch)
+        except OSError as error:
+            raise self.write_failed(placed, error, now_ms) from error
+        if perf_counter() - started > SLOW_WRITE_S:
+            self.shared.slow_writes.note(self, perf_counter() - started)
+        return self.finish_append(placed, now_ms, sender)
 
-        `is_checked` says that the batch has already passed `check_batch`.
+    def place(self, batch: memoryview, now_ms: int, is_checked: bool = False) -> Placed | Appended:
+        """Check a batch and patch its header for the end of the log. For a duplicate, return the original's offsets.
+
+        `is_checked` says that the batch has already passed `check_batch`. No other batch may be placed until
+        `finish_append` or `write_failed` is called. Raises as `append` does.
         """
         if self._lease.valid_until_s != ENDLESS and not self._lease.is_valid:
             raise self._without_lease(batch, now_ms)
@@ -196,25 +213,25 @@ class Partition(PartitionLog):
             set_create_time(batch)
         if self.unloaded is not None:
             self._load_for(producer_id, epoch, sequence, now_ms)
-        log = self.log
         if producer_id >= 0:
-            last_sequence = (sequence + last_delta) & MAX_SEQUENCE
-            original = self.producers.check(producer_id, epoch, sequence, last_sequence, now_ms)
+            original = self.producers.check(
+                producer_id, epoch, sequence, (sequence + last_delta) & MAX_SEQUENCE, now_ms
+            )
             if original is not None:
-                end_offset = original.end_offset
-                return original.base_offset, end_offset, original.max_timestamp, end_offset <= self.high_watermark
+                is_acknowledged = original.end_offset <= self.high_watermark
+                return Appended(original.base_offset, original.end_offset, original.max_timestamp, is_acknowledged)
+        pack_place(batch, 0, self.log.end_offset, length, self.leader_epoch)
+        return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
+
+    def finish_append(self, placed: Placed, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
+        """Make a written batch part of the log, and return the fields of `Appended`."""
+        size, entries, max_timestamp, append_time_ms, producer_id, epoch, sequence = placed
+        log = self.log
         base_offset = log.end_offset
-        pack_place(batch, 0, base_offset, length, self.leader_epoch)
-        started = perf_counter()
-        try:
-            if not log.write(batch, last_delta + 1, max_timestamp):
-                return PLACED
-        except OSError as error:
-            raise self._refused(error, producer_id, epoch, sequence, now_ms) from error
-        if perf_counter() - started > SLOW_WRITE_S:
-            self.shared.slow_writes.note(self, perf_counter() - started)
+        log.advance(size, entries, max_timestamp)
         end_offset = log.end_offset
         if producer_id >= 0:
+            last_sequence = (sequence + entries - 1) & MAX_SEQUENCE
             produced = _new_tuple(ProducerBatch, (sequence, last_sequence, base_offset, end_offset, max_timestamp))
             self.producers.record(producer_id, epoch, produced, now_ms, sender)
         thresholds = self.thresholds
@@ -229,6 +246,16 @@ class Partition(PartitionLog):
             self.notify()
         is_acknowledged = True if self._never_syncs else self._sync_later(end_offset)
         return base_offset, end_offset, append_time_ms, is_acknowledged
+
+    def write_failed(self, placed: Placed, error: OSError, now_ms: int) -> KafkaStorageError:
+        """Record that the disk refused a batch, and return the error for its producer."""
+        *_, producer_id, epoch, sequence = placed
+        self.shared.refused_writes.add(self, error)
+        self.thresholds.ms = AT_ONCE
+        refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
+        if producer_id >= 0:
+            self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
+        return refusal
 
     def refuse(self, batch: memoryview, error: KafkaError, now_ms: int) -> None:
         """Refuse a batch temporarily. Its producer's later batches get the same error."""
@@ -299,7 +326,8 @@ class Partition(PartitionLog):
         self.acknowledgements.fail(self.gone())
         self.notify()
 
-    def _stopped(self) -> KafkaError:
+    def stopped(self) -> KafkaError:
+        """The error for a batch that the open segment can't take any more."""
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
     def gone(self) -> KafkaError:
@@ -314,14 +342,6 @@ class Partition(PartitionLog):
         error = NotLeaderOrFollower(f"this node can't append to {self} until a controller answers it")
         self.refuse(batch, error, now_ms)
         return error
-
-    def _refused(self, error: OSError, producer_id: int, epoch: int, sequence: int, now_ms: int) -> KafkaStorageError:
-        self.shared.refused_writes.add(self, error)
-        self.thresholds.ms = AT_ONCE
-        refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
-        if producer_id >= 0:
-            self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
-        return refusal
 
     def _load_for(self, producer_id: int, epoch: int, sequence: int, now_ms: int) -> None:
         try:

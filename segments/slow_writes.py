@@ -1,8 +1,8 @@
 """Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
 
-After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. Each is
-checked and placed on the event loop, written on the thread, and only then counted as appended, on the loop again. So an
-append that fails leaves nothing behind. A partition has one write under way at a time.
+After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. The event
+loop still does the steps before and after the write (see `Partition.place`). A partition has one write under way at a
+time.
 """
 
 from __future__ import annotations
@@ -10,15 +10,18 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.records.header import HEADER_BYTES
-from walrusmq.segments.partition import PLACED, SLOW_WRITE_S, Appended, Partition
+from walrusmq.segments.log.small_files import write_exactly
+from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
 
 if TYPE_CHECKING:
-    from concurrent.futures import Future, ThreadPoolExecutor
+    from concurrent.futures import ThreadPoolExecutor
 
     from walrusmq.segments.commit import StoreCounters
     from walrusmq.segments.files import Files
@@ -32,39 +35,26 @@ CALM_S = 10.0
 """The loop takes over the writes again after this long without a slow one."""
 
 
+@dataclass(slots=True)
 class _Write:
     """One batch on its way to the disk."""
 
-    def __init__(self, files: Files, batch: memoryview, now_ms: int, sender: int) -> None:
-        self._files = files
-        self.batch = batch
-        self.now_ms = now_ms
-        self.sender = sender
-        self.sent = bytes(batch[:HEADER_BYTES])
-        """The header as the producer sent it."""
-        self.handle: OpenFile | None = None
-        self.position = 0
-        self.placed = b""
-        """The header as it goes to the disk."""
-        self.future: Future[int] | None = None
-        self.seconds = 0.0
-        self.was_taken = False
+    partition: Partition
+    batch: memoryview
+    sent_header: bytes
+    """The header before it was patched, in case the batch has to go to the next segment."""
+    placed: Placed
+    handle: OpenFile
+    position: int
+    now_ms: int
+    sender: int
+    seconds: float = 0.0
 
-    def step(self, handle: OpenFile, batch: memoryview, position: int) -> int | None:
-        """First note where the batch goes (None). Then say how much of it was written, or raise the OSError."""
-        if self.future is None:
-            self.handle, self.position, self.placed = handle, position, bytes(batch[:HEADER_BYTES])
-            return None
-        self.was_taken = True
-        if position != self.position or batch[:HEADER_BYTES] != self.placed:  # the settings have changed
-            return self._files.pwrite(handle.fd, batch, position)
-        return self.future.result()
-
-    def run(self, fd: int) -> int:
-        """On the thread: write the batch where it was placed. Raises OSError."""
+    def run(self, files: Files) -> None:
+        """On the thread: write the batch. Raises OSError."""
         started = perf_counter()
         try:
-            return self._files.pwrite(fd, self.batch, self.position)
+            write_exactly(files, self.handle.fd, self.batch, self.position)
         finally:
             self.seconds = perf_counter() - started
 
@@ -117,27 +107,29 @@ class SlowWrites:
 
         `done` gets SegmentStopped, with the batch unchanged, if a failed sync has truncated the log meanwhile.
         """
-        write = _Write(self._files, batch, now_ms, sender)
-        appended = _append(partition, write, is_checked=is_checked)
-        if appended != PLACED:
-            return appended
-        handle = write.handle
-        assert handle is not None
+        sent_header = bytes(batch[:HEADER_BYTES])
+        placed = partition.place(batch, now_ms, is_checked)
+        if type(placed) is Appended:
+            return placed
+        try:
+            handle = partition.log.open_for_write()
+        except OSError as error:
+            raise partition.write_failed(placed, error, now_ms) from error
         handle.pin()
-        loop = asyncio.get_running_loop()
-        self._in_flight[partition] = loop.create_future()
+        write = _Write(partition, batch, sent_header, placed, handle, partition.log.position, now_ms, sender)
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
 
             self._executor = ThreadPoolExecutor(1, thread_name_prefix="walrus-writes")
-        write.future = self._executor.submit(write.run, handle.fd)
-        write.future.add_done_callback(lambda _: loop.call_soon_threadsafe(self._written, partition, write, done))
+        writing = asyncio.get_running_loop().run_in_executor(self._executor, write.run, self._files)
+        writing.add_done_callback(partial(self._written, write, done))
+        self._in_flight[partition] = writing
         return None
 
     async def settle(self, partition: Partition) -> None:
         """Return once no write of the partition is under way."""
         if partition in self._in_flight:
-            await self._in_flight[partition]
+            await asyncio.wait([self._in_flight[partition]])
 
     def stop(self) -> None:
         """End the thread. No write may be under way."""
@@ -145,34 +137,33 @@ class SlowWrites:
             executor, self._executor = self._executor, None
             executor.shutdown(wait=True)
 
-    def _written(self, partition: Partition, write: _Write, done: Callable[[Appended | KafkaError], None]) -> None:
-        assert write.handle is not None
+    def _written(
+        self, write: _Write, done: Callable[[Appended | KafkaError], None], writing: asyncio.Future[None]
+    ) -> None:
+        partition = write.partition
+        del self._in_flight[partition]
         write.handle.unpin()
-        write.batch[:HEADER_BYTES] = write.sent
         if write.seconds > SLOW_WRITE_S and len(write.batch) <= MAX_INLINE_BYTES:
             self.note(partition, write.seconds)
-        outcome: Appended | KafkaError
         try:
-            if partition.is_gone or partition.log.is_rewound:
-                outcome = partition.append(write.batch, write.now_ms)  # raises the reason for the refusal
-            else:  # it may have stopped meanwhile: its seal waits for this batch
-                outcome = _append(partition, write, is_checked=True)
+            outcome = _outcome(write, writing.exception())
         except Exception as error:
             outcome = append_error(partition, error)
-        write.future = None  # its callback refers to the write, and that cycle would keep the batch in memory
-        if not write.was_taken:
-            partition.log.has_leftover = True
-        self._in_flight.pop(partition).set_result(None)
         done(outcome)
 
 
-def _append(partition: Partition, write: _Write, *, is_checked: bool) -> Appended:
-    log = partition.log
-    log.slow_write = write.step
-    try:
-        return Appended._make(partition.append_fields(write.batch, write.now_ms, write.sender, is_checked))
-    finally:
-        log.slow_write = None
+def _outcome(write: _Write, error: BaseException | None) -> Appended | KafkaError:
+    """Finish the append. The segment may have been stopped meanwhile, but its seal waits for this batch."""
+    partition = write.partition
+    if partition.is_gone or partition.log.is_rewound:
+        write.batch[:HEADER_BYTES] = write.sent_header
+        return partition.stopped()
+    if error is None:
+        return Appended._make(partition.finish_append(write.placed, write.now_ms, write.sender))
+    partition.log.undo_write()
+    if not isinstance(error, OSError):
+        raise error
+    return partition.write_failed(write.placed, error, write.now_ms)
 
 
 def append_error(partition: Partition, error: Exception) -> KafkaError:

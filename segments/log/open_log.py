@@ -37,7 +37,6 @@ class OpenLog:
         "indexes",
         "is_rewound",
         "position",
-        "slow_write",
         "started_ms",
         "sync_error",
         "synced_max_timestamp",
@@ -75,9 +74,6 @@ class OpenLog:
         """Whether a failed write may have left bytes past the end."""
         self.is_rewound = False
         """Whether a sync has failed, and the log was rewound to the last successful one."""
-        self.slow_write: Callable[[OpenFile, memoryview, int], int | None] | None = None
-        """Set by `SlowWrites` while it appends a batch, and called in place of `pwrite`. It notes where the batch goes
-        and returns None, or says how many bytes of it a thread has written."""
         self.unwritten_producers: Snapshot | None = None
         """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
         self.sync_error: OSError | None = None
@@ -116,41 +112,47 @@ class OpenLog:
         self.folders_to_sync = folders_to_sync
         self.file.take(fd)
 
-    def write(self, batch: memoryview, entries: int, max_timestamp: int) -> bool:
-        """Write one placed batch at the end. False if a thread has to write it first.
-
-        Raises OSError. Then, and after False, nothing has changed.
-        """
-        position = self.position
+    def write(self, batch: memoryview) -> None:
+        """Write a batch at `position`. It is part of the log after `advance`. Raises OSError, and undoes the write."""
         handle = self.file.handle
-        if handle is None or self.has_leftover or not position:
-            handle = self._prepare()
+        if handle is None or self.has_leftover or not self.position:
+            handle = self.open_for_write()
         else:
             handle.was_used = True
-        size = len(batch)
         try:
-            if self.slow_write is None:
-                written: int | None = self._pwrite(handle.fd, batch, position)
-            else:
-                written = self.slow_write(handle, batch, position)
-                if written is None:
-                    return False
-            if written != size:
+            if self._pwrite(handle.fd, batch, self.position) != len(batch):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         except OSError:
-            self.has_leftover = True
-            with suppress(OSError):  # the next write retries this, and doesn't proceed until it succeeds
-                self.cut_leftover()
+            self.undo_write()
             raise
-        offset = self.end_offset
-        indexes = self.indexes
+
+    def open_for_write(self) -> OpenFile:
+        """Create or open the file, and remove any bytes past the end. Raises OSError."""
+        if self.file_error is not None:
+            error, self.file_error = self.file_error, None
+            raise error
+        if not self.position and not self.folders_to_sync:
+            self.folders_to_sync = self.folder.create(self.file.path)
+        handle = self.file.open(create=not self.has_file)
+        if self.has_leftover:
+            self.cut_leftover()
+        return handle
+
+    def undo_write(self) -> None:
+        """Remove whatever a failed write has left past the end."""
+        self.has_leftover = True
+        with suppress(OSError):  # the next write retries this, and doesn't proceed until it succeeds
+            self.cut_leftover()
+
+    def advance(self, size: int, entries: int, max_timestamp: int) -> None:
+        """Move the end past a batch that was written at `position`."""
+        position, offset, indexes = self.position, self.end_offset, self.indexes
         if position >= indexes.offsets.next_position:
             indexes.note(offset, position, max_timestamp)
         elif max_timestamp > indexes.max_timestamp:
             indexes.max_timestamp = max_timestamp
         self.position = position + size
         self.end_offset = offset + entries
-        return True
 
     def synced_to(self, end_offset: int, position: int, max_timestamp: int) -> None:
         """Record that the log is on disk up to here, along with the names of its file and folder."""
@@ -189,14 +191,3 @@ class OpenLog:
         if self.file.handle is not None or self._files.exists(self.file.path):
             self._files.ftruncate(self.file.open().fd, self.position)
         self.has_leftover = False
-
-    def _prepare(self) -> OpenFile:
-        if self.file_error is not None:
-            error, self.file_error = self.file_error, None
-            raise error
-        if not self.position and not self.folders_to_sync:
-            self.folders_to_sync = self.folder.create(self.file.path)
-        handle = self.file.open(create=not self.has_file)
-        if self.has_leftover:
-            self.cut_leftover()
-        return handle

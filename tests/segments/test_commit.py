@@ -41,7 +41,9 @@ class Bench:
         return log
 
     def write(self, log: OpenLog) -> None:
-        log.write(memoryview(batch("x")), 1, 0)
+        data = memoryview(batch("x"))
+        log.write(data)
+        log.advance(len(data), 1, 0)
 
     def report(self, sync: LogSync) -> None:
         self.done.append((self._names[sync.log], sync.end_offset, sync.error))

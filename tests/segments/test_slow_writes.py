@@ -6,7 +6,9 @@ import asyncio
 import errno
 import gc
 import logging
+import shutil
 import weakref
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -32,7 +34,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError, UnknownTopic
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments import slow_writes
 from walrusmq.segments.log_config import LogConfig, TimestampType
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Appended, Partition
 
 
 @pytest.fixture(autouse=True)
@@ -184,8 +186,24 @@ async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> 
     await store.stop()
 
 
+def lose_the_lease(partition: Partition) -> None:
+    partition.shared.lease.valid_until_s = 0.0
+
+
+def lower_the_size_limit(partition: Partition) -> None:
+    partition.config = LogConfig(max_message_bytes=1)
+
+
+def refuse_old_timestamps(partition: Partition) -> None:
+    partition.config = LogConfig(timestamp_before_max_ms=0)
+
+
+@pytest.mark.parametrize("change", [lose_the_lease, lower_the_size_limit, refuse_old_timestamps])
 @in_loop
-async def test_a_config_change_applies_to_a_write_in_progress(tmp_path: Path) -> None:
+async def test_a_batch_is_never_refused_after_it_was_written(
+    tmp_path: Path, change: Callable[[Partition], None]
+) -> None:
+    """Its producer would be told that nothing was stored, but the recovery after a crash would find the batch."""
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     image = Image()
@@ -193,23 +211,33 @@ async def test_a_config_change_applies_to_a_write_in_progress(tmp_path: Path) ->
     await append_durably(partition, "a")
     be_slow(partition)
     with disk.held("pwrite"):
-        stamped = send(store, partition, "b")
+        under_way, behind = (send(store, partition, text, timestamp=NOW_MS - 1) for text in "bc")
         await turns()
-        partition.config = LogConfig(timestamp_type=TimestampType.LOG_APPEND_TIME)
-    assert await offset(stamped) == 1
-    assert read_all(partition)[-1].timestamp == NOW_MS
-    with disk.held("pwrite"):
-        refused = send(store, partition, "c" * 100)
-        await turns()
-        partition.config = LogConfig(max_message_bytes=1)
-    assert isinstance(await refusal(refused), KafkaError)
-    partition.config = LogConfig()
-    assert await offset(send(store, partition, "d")) == 2
+        change(partition)
+    outcomes = [await under_way, await behind]
+    killed = shutil.copytree(tmp_path, tmp_path.with_name(f"{tmp_path.name}-killed"))
     await store.stop()
-    disk.restart_process()
-    (tmp_path / "segments.clean").unlink()
+    store = a_store(killed)
+    assert values(read_all(a_partition(store, image))) == [b"a", b"b"]
+    await store.stop()
+    assert [isinstance(outcome, KafkaError) for outcome in outcomes] == [False, True]
+
+
+@in_loop
+async def test_a_stamped_batch_is_indexed_by_the_time_that_is_on_disk(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
-    assert values(read_all(a_partition(store, image))) == [b"a", b"b", b"d"]
+    partition = a_partition(store)
+    partition.config = LogConfig(timestamp_type=TimestampType.LOG_APPEND_TIME)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        stamped = send(store, partition, "b", timestamp=NOW_MS + 5)
+        await turns()
+        partition.config = LogConfig()
+    assert await stamped == Appended(1, 2, NOW_MS, acknowledged=False)
+    assert await acknowledged(partition, 2) is None
+    assert read_all(partition)[-1].timestamp == partition.log.indexes.max_timestamp == NOW_MS
     await store.stop()
 
 
