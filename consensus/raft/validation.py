@@ -22,7 +22,8 @@ def fault_in(message: Message) -> str | None:
         case SnapshotPiece(last_index=last_index, last_term=last_term, configuration=configuration):
             if last_index <= 0 or not 0 <= last_term <= message.term:
                 return f"its snapshot ends with entry {last_index} of term {last_term}, in term {message.term}"
-            return _fault_in_configuration(configuration)
+            if configuration:  # empty if the group never had a second member
+                return _fault_in_configuration(configuration)
     return None
 
 
@@ -39,10 +40,8 @@ def _fault_in_entries(last_index: int, last_term: int, entries: Iterable[Entry],
 
 
 def _fault_in_configuration(payload: bytes) -> str | None:
-    """What is wrong with an encoded configuration. It may be empty, if the group never had a second member."""
-    if payload:
-        try:
-            decode_configuration(payload)
-        except MalformedMessage as error:
-            return f"its members can't be read: {error}"
+    try:
+        decode_configuration(payload)
+    except MalformedMessage as error:
+        return f"its members can't be read: {error}"
     return None

@@ -52,6 +52,7 @@ def test_valid_messages_have_no_fault(message: object) -> None:
         append(Entry(5, 3, b"x", kind=77)),
         append(Entry(5, 3, bytes(MAX_COMMAND_BYTES + 1))),
         append(Entry(5, 3, b"\xff\xff", kind=KIND_CONFIGURATION)),
+        append(Entry(5, 3, b"", kind=KIND_CONFIGURATION)),
         piece(last_index=0),
         piece(last_term=4),
         piece(configuration=b"\xff\xff"),
