@@ -12,23 +12,23 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
-from walrusmq.broker.cluster.registration import CLIENT_LISTENER
+from walrusmq.broker.cluster.registration import CLIENT_LISTENER, end_draining
 from walrusmq.broker.data_folder import DataFolder, Identity, MetadataMissing
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.node_metrics import (
+from walrusmq.broker.monitoring.http_port import HttpPort
+from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
     provide_cluster_metrics,
     provide_gateway_metrics,
     provide_node_metrics,
     provide_transport_metrics,
 )
-from walrusmq.broker.node_pages import NodePages
+from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.partitions.cleaner import Cleaner
 from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.found_segments import record_found_segments
@@ -40,6 +40,7 @@ from walrusmq.broker.partitions.partition_sizes import holdings
 from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
+from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.runtime.clock import Clock, SystemClock
 from walrusmq.broker.runtime.life import Life
@@ -58,7 +59,6 @@ from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import READY
-from walrusmq.protocol.errors import KafkaError
 from walrusmq.segments.files import Files, OsFiles
 from walrusmq.segments.store import SegmentStore
 
@@ -85,8 +85,6 @@ STOP_GRACE_S = 1.0
 ROLLOVERS_GRACE_S = 0.4
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
-#: The limit on /readyz lines of each kind.
-MAX_REASONS = 20
 
 
 class Node:
@@ -120,7 +118,6 @@ class Node:
         #: Both are None without the setting ``gateway.listen``.
         self.gateway: Gateway | None = None
         self.gateway_address: tuple[str, int] | None = None
-        self.is_serving = False
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines()
@@ -164,7 +161,7 @@ class Node:
             self.me, self.image, self.proposer, self.led, self.rollovers, self._colocation, self.cluster.ask
         )
         self.cluster.answer(requested_rollovers.answers)
-        self.cluster.answer(lambda: self._pages.own_activity.answers())
+        self.cluster.answer(lambda: self._http.own_activity.answers())
         self._decommission: Decommission | None = None
         self._coordinator: GroupCoordinator | None = None
         self.services = Services(
@@ -187,8 +184,9 @@ class Node:
         self._dispatcher = Dispatcher(
             HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.turns, new_route
         )
-        self.monitor = Monitor(
-            self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers, self.metrics
+        self.retention = Retention(self.clock, self.proposer, self.led, self.rollovers, self.metrics, self.turns)
+        self._monitor = Monitor(
+            self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers, self.retention
         )
         self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.turns)
         self.cleaner = Cleaner(self.settings, self.clock, self.image, self.proposer, self.store, self.led, self.metrics)
@@ -200,20 +198,15 @@ class Node:
             self.clock,
             self.metrics,
         )
-        self._pages = NodePages(
-            self.services,
-            self.life,
-            self.listener,
-            self._dispatcher,
-            coordinator=lambda: self._coordinator,
-            unready=self.unready_reasons,
-            warnings=self.warnings,
+        self.readiness = Readiness(self.me, self.life, self.store, self.proposer, self.leases)
+        self._http = HttpPort(
+            self.services, self.life, self.listener, self._dispatcher, self.readiness, lambda: self._coordinator
         )
         provide_node_metrics(self.metrics, self.image, self.store, self.listener, self.loop_lag)
         provide_gateway_metrics(self.metrics, lambda: self.gateway)
         provide_transport_metrics(self.metrics, self.transport_counters)
         provide_cluster_metrics(self.metrics, self.services, lambda: self._coordinator)
-        self.metrics.provide(READY, lambda: int(not self.unready_reasons()))
+        self.metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         self.log: MetadataLog
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
@@ -267,10 +260,10 @@ class Node:
         self._opened.push_async_callback(self._stop_listener)
         if settings.gateway_listen is not None:
             self._bind_gateway(settings.gateway_listen)
-        self._opened.push_async_callback(self._pages.stop)
-        self.http_address = await self._pages.start()
+        self._opened.push_async_callback(self._http.stop)
+        self.http_address = await self._http.start()
         await self.cluster.register(self.listen_address)
-        await self._end_draining()
+        await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
         self.take_changed_settings()
         await record_found_segments(self.me, self.image, self.proposer, self.store, self.settings)
@@ -282,8 +275,8 @@ class Node:
         self.image.subscribe(self.leases.follow)
         if OFFSETS_TOPIC in self.image.topics_by_name:
             self._start_coordinator()
-        self.monitor.start()
-        self._opened.push_async_callback(self.monitor.stop)
+        self._monitor.start()
+        self._opened.push_async_callback(self._monitor.stop)
         self._rebalancing.start()
         self._opened.push_async_callback(self._rebalancing.stop)
         self.cleaner.start()
@@ -295,7 +288,7 @@ class Node:
         self._opened.callback(self.loop_lag.stop)
         for listener in self._listeners:
             await listener.accept()
-        self.is_serving = True
+        self.life.is_serving = True
 
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
@@ -331,13 +324,13 @@ class Node:
     async def _stop(self) -> None:
         self.life.is_stopping = True
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.life.is_killed else STOP_GRACE_S)
-        if self.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
+        if self.life.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
             from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
 
             await move_active_partitions(
                 self.led, self.rollovers, self._colocation, self.store, self.turns, self.clock.now_ms()
             )
-        self.is_serving = False
+        self.life.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
         self.listener.stop_accepting()
@@ -382,10 +375,10 @@ class Node:
 
     def _withdraw(self) -> None:
         """Stop serving clients, because the cluster has removed this node. It keeps voting until it is expelled."""
-        if not self.is_serving:
+        if not self.life.is_serving:
             return
         logger.error("%s", RemovedFromCluster(self.node_id))
-        self.is_serving = False
+        self.life.is_serving, self.life.is_withdrawn = False, True
         self.services.end_waits()
         self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
 
@@ -395,9 +388,9 @@ class Node:
     def _expelled(self) -> None:
         """Signal that the node is no longer a member, so that its owner stops it."""
         error = RemovedFromCluster(self.node_id)
-        if self.is_serving:
+        if self.life.is_serving:
             logger.error("%s", error)
-        self._failed(error)
+        self.life.fail(error)
 
     def take_changed_settings(self) -> None:
         """Apply the cluster-wide and per-node settings from the image."""
@@ -406,46 +399,12 @@ class Node:
         for listener in self._listeners:
             listener.change_limits(_limits(self.settings))
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
-        self._pages.log_slower_than(self.settings.slow_request_ms)
+        self._http.log_slower_than(self.settings.slow_request_ms)
 
     @property
     def coordinator(self) -> GroupCoordinator:
         """The group coordinator. It starts with the node if there have been groups, and otherwise on first use."""
         return self.services.groups()
-
-    def unready_reasons(self) -> list[str]:
-        """The reasons why clients can't be served, one line each. Empty if the node is ready."""
-        if not self.is_serving:
-            if self.failure is not None:
-                is_removed = isinstance(self.failure, RemovedFromCluster)
-                return [str(self.failure) if is_removed else f"the metadata log can't be applied: {self.failure}"]
-            if self._withdrawing is not None:
-                return [str(RemovedFromCluster(self.node_id))]
-            return ["stopping" if self.is_stopping else "starting"]
-        problems = self.store.write_failures()[:MAX_REASONS]
-        if self.is_metadata_refused:
-            problems.append("the metadata log can't be written")
-        if not self.leases.is_valid:
-            problems.append("no controller answers: a majority of the voters must be up and reachable")
-        return problems
-
-    def warnings(self) -> list[str]:
-        """Problems that need attention but don't stop clients, one line each."""
-        try:
-            names = self.store.names_set_aside()
-        except OSError as error:
-            return [f"warning: the data folder can't be read: {error}"]
-        return [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
-
-    @property
-    def metadata_term(self) -> int:
-        """The current term of the metadata log."""
-        return self.log.term
-
-    @property
-    def is_metadata_refused(self) -> bool:
-        """Whether the disk refused the last command of the metadata log; the next one tries again."""
-        return self.log.is_disk_failing
 
     @cached_property
     def _copies(self) -> SegmentCopies:
@@ -473,16 +432,6 @@ class Node:
     async def _stop_decommission(self) -> None:
         if self._decommission is not None:
             await self._decommission.stop()
-
-    async def _end_draining(self) -> None:
-        """Clear a drain from before the restart."""
-        if DRAINING in self.image.node_configs.get(str(self.node_id), {}):
-            change = NamedValue(name=DRAINING, value=None)
-            command = SetConfigs(resource_type=ResourceType.BROKER, name=str(self.node_id), configs=[change])
-            try:
-                await self.proposer.propose(command)
-            except KafkaError as error:
-                logger.warning("this node is still draining: end that with node drain --cancel (%s)", error)
 
     def _start_coordinator(self) -> GroupCoordinator:
         from walrusmq.broker.groups.coordinator import GroupCoordinator
@@ -526,7 +475,7 @@ class Node:
             restore=self._load_image,
             config=RaftConfig(node_id=self.me.node_id, founders=founders),
             peers=self.cluster,
-            on_failure=self._failed,
+            on_failure=self.life.fail,
             on_turn=self.cluster.on_turn,
             monotonic=self.clock.monotonic,
         )
@@ -575,10 +524,6 @@ class Node:
     def _answer_grace_s(self) -> float:
         """How much longer the stop waits for clients."""
         return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())
-
-    def _failed(self, error: BaseException) -> None:
-        self.is_serving = False
-        self.life.fail(error)
 
     def _expire_deadlines(self) -> None:
         self.deadlines.expire(self.clock.monotonic())

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -22,10 +22,11 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.segments.chain import Chain, expired
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment, place_of
+from walrusmq.segments.files import Files
 from walrusmq.segments.log.checkpoint import TrustedPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG
-from walrusmq.segments.log.producer_files import remove_segments
+from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import LogConfig
@@ -262,7 +263,7 @@ class PartitionLog(ABC):
         self.log_start_offset = offset
         dropped = self.chain.drop_below(offset)
         if dropped:
-            work = partial(remove_segments, self.shared.files, self.log, dropped)
+            work = partial(_remove_segments, self.shared.files, self.log, dropped)
             self.shared.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
         return dropped
 
@@ -274,7 +275,7 @@ class PartitionLog(ABC):
         old = self.chain.sealed[place]
         if facts is None:
             self.chain.remove(place)
-            work = partial(remove_segments, self.shared.files, self.log, [old])
+            work = partial(_remove_segments, self.shared.files, self.log, [old])
         else:
             self.chain.replace(place, facts)
             work = partial(self.log.folder.remove_log, old.id, old.generation)
@@ -308,3 +309,10 @@ class PartitionLog(ABC):
         if not facts.size_bytes:
             return 0
         return self.shared.files.modified_ms(self.log.folder.file(facts.id, LOG, facts.generation))
+
+
+def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
+    """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
+    if log.unwritten_producers is not None:  # it can't be rebuilt without them
+        save_producers(files, log, log.unwritten_producers)
+    log.folder.remove_segments((facts.id, facts.generation) for facts in segments)

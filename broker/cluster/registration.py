@@ -11,9 +11,17 @@ from typing import Any
 import walrusmq
 from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.data_folder import Identity
-from walrusmq.broker.metadata.commands import CommandListener, EndSession, RegisterNode
+from walrusmq.broker.metadata.commands import (
+    CommandListener,
+    EndSession,
+    NamedValue,
+    RegisterNode,
+    ResourceType,
+    SetConfigs,
+)
 from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
+from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.runtime.clock import Clock
 from walrusmq.broker.runtime.life import Life
@@ -155,3 +163,15 @@ def advertised_addresses(node: NodeImage) -> list[HostPort]:
     told = [address for name, address in node.listeners.items() if name != NETWORK_ADDRESS]
     actual = node.listeners.get(NETWORK_ADDRESS)
     return [*told, actual] if actual and is_loopback(told[0][0]) and not is_loopback(actual[0]) else told
+
+
+async def end_draining(me: Identity, image: ClusterImage, proposer: Proposer) -> None:
+    """Clear a drain from before the restart."""
+    if DRAINING in image.node_configs.get(str(me.node_id), {}):
+        change = NamedValue(name=DRAINING, value=None)
+        try:
+            await proposer.propose(
+                SetConfigs(resource_type=ResourceType.BROKER, name=str(me.node_id), configs=[change])
+            )
+        except KafkaError as error:
+            logger.warning("this node is still draining: end that with node drain --cancel (%s)", error)

@@ -343,11 +343,11 @@ class GroupCoordinator:
                 return
 
     async def _load(self, partition: Partition) -> None:
-        """Take over a partition's groups and offsets. Raises KafkaError if it can't be read now."""
+        """Load a partition's groups and offsets. Raises KafkaError if it can't be read now."""
         async with self._one_by_one:
-            await self._take_over(partition)
+            await self._read_groups_and_offsets(partition)
 
-    async def _take_over(self, partition: Partition) -> None:
+    async def _read_groups_and_offsets(self, partition: Partition) -> None:
         groups: dict[str, GroupMetadataValue | None] = {}
         async for key, value in self._log.read(partition):
             if partition.topic_id != self._topic_id:

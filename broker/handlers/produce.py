@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.produce_repeats import RepeatedProduce, longest_wait_s
+from walrusmq.broker.handlers.produce_fast_path import RepeatedProduce, longest_wait_s
 from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,

@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
 )
 from walrusmq.broker.metadata.placement import is_draining
-from walrusmq.broker.overview.health import problems, warnings
+from walrusmq.broker.overview.problems import problems, warnings
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, chain_json, topic_json
 from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.broker.settings.value_types import Address

@@ -1,4 +1,4 @@
-"""The monitor loop: seals full or old segments, applies retention, and retries the metadata log after disk errors."""
+"""The monitor loop: seals full or old segments, starts retention, and retries the metadata log after disk errors."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import contextlib
 import logging
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import MoveLogStart, SetFeatureLevel
+from walrusmq.broker.metadata.commands import SetFeatureLevel
 from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.protocol.errors import KafkaError
 
@@ -15,11 +15,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
+    from walrusmq.broker.partitions.retention import Retention
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
-    from walrusmq.metrics import Metrics
-    from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.monitor")
 
@@ -38,7 +37,7 @@ class Monitor:
         proposer: Proposer,
         led: LedPartitions,
         rollovers: Rollovers,
-        metrics: Metrics,
+        retention: Retention,
     ) -> None:
         self._settings = settings
         self._clock = clock
@@ -46,7 +45,7 @@ class Monitor:
         self._proposer = proposer
         self._led = led
         self._rollovers = rollovers
-        self._metrics = metrics
+        self._retention = retention
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -68,7 +67,7 @@ class Monitor:
                     await self._try_metadata_log()
                 if self._clock.monotonic() - last_retention_s >= settings.log_retention_check_interval_ms / 1000:
                     last_retention_s = self._clock.monotonic()
-                    await self.check_retention()
+                    await self._retention.apply()
             except Exception:
                 logger.exception("a segment check failed; retrying in %d ms", settings.monitor_check_ms)
 
@@ -89,37 +88,3 @@ class Monitor:
         """
         with contextlib.suppress(KafkaError):  # still failing; the log and /readyz already report it
             await self._proposer.propose(SetFeatureLevel(level=self._image.feature_level))
-
-    async def check_retention(self) -> None:
-        """Drop the segments that are past retention."""
-        now_ms = self._clock.now_ms()
-        for count, partition in enumerate(self._led, 1):
-            if not partition.is_gone:
-                await self._retain(partition, now_ms)
-            if count % PARTITIONS_PER_TURN == 0:
-                await asyncio.sleep(0)
-
-    async def _retain(self, partition: Partition, now_ms: int) -> None:
-        try:
-            start = partition.expired_before(now_ms)
-        except OSError as error:
-            logger.warning("%s: retention can't tell how old a segment is: %s", partition, error)
-            return
-        if start is not None:
-            await self._move_log_start(partition, start)
-        # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
-        retention_ms = partition.config.retention_ms
-        if retention_ms >= 0 and partition.is_open and partition.is_open_past(now_ms - retention_ms):
-            self._rollovers.begin(partition, "age")
-
-    async def _move_log_start(self, partition: Partition, offset: int) -> None:
-        sizes = [facts.size_bytes for facts in partition.chain.sealed if facts.end_offset <= offset]
-        try:
-            await self._proposer.propose(
-                MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)
-            )
-        except KafkaError as error:
-            logger.warning("%s: retention couldn't move the log's start to %d: %s", partition, offset, error)
-        else:
-            self._metrics.retention_segments += len(sizes)
-            self._metrics.retention_bytes += sum(sizes)

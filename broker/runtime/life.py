@@ -1,4 +1,4 @@
-"""A node's lifecycle state: running, stopping or failed."""
+"""A node's lifecycle state: starting, serving, stopping or failed."""
 
 from __future__ import annotations
 
@@ -13,6 +13,10 @@ class Life:
     """The state of one run of a node. The node's owner waits for ``has_failed``, and then stops it."""
 
     def __init__(self) -> None:
+        self.is_serving = False
+        """Whether it has started, and takes requests from clients."""
+        self.is_withdrawn = False
+        """Whether it has stopped serving because the cluster has removed it."""
         self.is_stopping = False
         self.is_killed = False
         """Whether it is stopping without notifying anyone."""
@@ -22,6 +26,7 @@ class Life:
 
     def fail(self, error: BaseException) -> None:
         """Record a fatal error."""
+        self.is_serving = False
         self.failure = error
         self.has_failed.set()
 

@@ -45,13 +45,6 @@ def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
         log.unwritten_producers = snapshot
 
 
-def remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
-    """Remove sealed segments that lie before the open one. Raises OSError."""
-    if log.unwritten_producers is not None:
-        save_producers(files, log, log.unwritten_producers)
-    log.folder.remove_segments((facts.id, facts.generation) for facts in segments)
-
-
 def read_producers(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> Snapshot | None:
     """The state at the segment's first offset, or None if the file is missing or invalid. Raises OSError."""
     data = read_whole(files, folder.file(segment_id, PRODUCERS))

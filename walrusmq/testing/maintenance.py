@@ -35,7 +35,7 @@ async def apply_retention(node: Node) -> None:
         retention_ms = partition.config.retention_ms
         if retention_ms >= 0 and partition.is_open_past(now_ms - retention_ms):
             await _seal_records(node, partition)
-    await node.monitor.check_retention()
+    await node.retention.apply()
 
 
 async def _seal_records(node: Node, partition: Partition) -> None:

@@ -138,7 +138,7 @@ def test_an_unreadable_command_in_the_log_is_skipped_at_each_start(tmp_path: Pat
                 await node.log.propose(b"\x7f\xff\0\0")
             await node.proposer.propose(topic("later"))
         async with running_node(tmp_path) as node:
-            await until(lambda: node.is_serving)
+            await until(lambda: node.life.is_serving)
             assert list(node.image.topics_by_name) == ["later"]
 
     asyncio.run(scenario())

@@ -31,7 +31,7 @@ def test_a_single_node_is_the_leader_and_only_voter(tmp_path: Path, version: int
             response = await wire.ask(asking((METADATA, [0])), version)
             ((log,),) = [topic.partitions for topic in response.topics]
             assert (response.error_code, log.error_code) == (0, 0)
-            assert (log.leader_id, log.leader_epoch) == (node.node_id, node.metadata_term)
+            assert (log.leader_id, log.leader_epoch) == (node.node_id, node.log.term)
             assert log.high_watermark == node.image.applied_index + 1
             (voter,) = log.current_voters
             assert (voter.replica_id, voter.log_end_offset, log.observers) == (node.node_id, log.high_watermark, [])

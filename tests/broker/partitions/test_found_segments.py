@@ -50,7 +50,7 @@ def test_segments_missing_from_the_metadata_are_recovered(
             await put(wire, b"4")
             assert [value for _, value in await read_all(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
             assert node.led.by_name["t"][0].leader_epoch > epoch
-            assert node.warnings() == []
+            assert node.readiness.warnings() == []
             node.image.check()
 
     asyncio.run(scenario())

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from walrusmq.broker.monitoring.endpoints import endpoints
 from walrusmq.broker.server import http
 from walrusmq.broker.server.http import (
     MAX_CONNECTIONS,
@@ -24,7 +25,6 @@ from walrusmq.broker.server.http import (
     http_date,
     parse_head,
 )
-from walrusmq.broker.server.http_pages import node_pages
 from walrusmq.metrics import Metrics
 
 PATIENCE_S = 10.0
@@ -36,7 +36,7 @@ async def serving(
     unready: Callable[[], list[str]] = list, warnings: Callable[[], list[str]] = list
 ) -> AsyncIterator[HttpServer]:
     metrics = Metrics("1.2.3", {0: "Produce"}, {})
-    server = HttpServer(("127.0.0.1", 0), node_pages(metrics, unready, warnings))
+    server = HttpServer(("127.0.0.1", 0), endpoints(metrics, unready, warnings))
     await server.start()
     try:
         yield server

@@ -1,4 +1,4 @@
-"""A node's monitoring: probes, metrics, the overview and the slow-request log.
+"""A node's HTTP port: probes, metrics and the overview. It also switches on the slow-request log.
 
 Each part is loaded on first use, so it costs nothing until somebody looks.
 """
@@ -9,15 +9,16 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.node_metrics import Census
+from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
+from walrusmq.broker.monitoring.node_metrics import Census
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.runtime.sockets import HostPort, naming_setting
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
-from walrusmq.broker.server.http_pages import import_in_thread, node_pages
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.monitoring.readiness import Readiness
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
     from walrusmq.broker.runtime.life import Life
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.tracing import Tracer
 
 
-class NodePages:
+class HttpPort:
     """Serves the HTTP port, and takes the measurements that its pages need."""
 
     def __init__(
@@ -35,18 +36,15 @@ class NodePages:
         life: Life,
         listener: Listener,
         dispatcher: Dispatcher,
-        *,
+        readiness: Readiness,
         coordinator: Callable[[], GroupCoordinator | None],
-        unready: Callable[[], list[str]],
-        warnings: Callable[[], list[str]],
     ) -> None:
         self._services = services
         self._life = life
         self._listener = listener
         self._dispatcher = dispatcher
         self._coordinator = coordinator
-        self._unready = unready
-        self._warnings = warnings
+        self._readiness = readiness
         self._http: HttpServer | None = None
         self._census: Census | None = None
         self._overview: OverviewPages | None = None
@@ -55,7 +53,9 @@ class NodePages:
     async def start(self) -> HostPort:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
         address = self._services.settings.http_listen
-        pages = node_pages(self._services.metrics, self._unready, self._warnings, self._before_scrape)
+        pages = endpoints(
+            self._services.metrics, self._readiness.reasons, self._readiness.warnings, self._before_scrape
+        )
         self._http = HttpServer((address.host, address.port), {**dict.fromkeys(PATHS, self._overview_page), **pages})
         with naming_setting("http.listen", address):
             await self._http.start()
@@ -83,8 +83,8 @@ class NodePages:
             self._services,
             self._listener,
             coordinator=self._coordinator,
-            unready=self._unready,
-            warnings=self._warnings,
+            unready=self._readiness.reasons,
+            warnings=self._readiness.warnings,
         )
 
     @cached_property

@@ -22,7 +22,7 @@ BeforeScrape = Callable[[], Awaitable[None]]
 """Updates the metrics that take more than one turn of the event loop."""
 
 
-def node_pages(
+def endpoints(
     metrics: Metrics,
     unready: Callable[[], list[str]],
     warnings: Callable[[], list[str]],
@@ -36,7 +36,7 @@ def node_pages(
     return {
         "/metrics": MetricsPage(metrics, before_scrape),
         "/healthz": health,
-        "/readyz": Readiness(unready, warnings),
+        "/readyz": ReadyPage(unready, warnings),
     }
 
 
@@ -76,7 +76,7 @@ async def health(request: HttpRequest) -> HttpResponse:
     return HttpResponse(200, b"ok\n")
 
 
-class Readiness:
+class ReadyPage:
     """200 when a client would be served, with any warnings after the first line; else 503 with the reasons."""
 
     def __init__(self, unready: Callable[[], list[str]], warnings: Callable[[], list[str]]) -> None:

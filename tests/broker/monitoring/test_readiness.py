@@ -13,19 +13,20 @@ from support.reading import only_partition
 from support.waiting import until
 
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.node import MAX_REASONS, Node
+from walrusmq.broker.monitoring.readiness import MAX_REASONS
+from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 
 
 def test_a_node_is_only_ready_between_starting_and_stopping(tmp_path: Path) -> None:
     async def scenario() -> None:
         node = Node(settings(tmp_path))
-        assert node.unready_reasons() == ["starting"]
+        assert node.readiness.reasons() == ["starting"]
         await node.start()
-        assert node.unready_reasons() == []
+        assert node.readiness.reasons() == []
         stop = asyncio.create_task(node.stop())
         await until(lambda: node.is_stopping)
-        assert node.unready_reasons() == ["stopping"]
+        assert node.readiness.reasons() == ["stopping"]
         await stop
 
     asyncio.run(scenario())
@@ -42,7 +43,7 @@ def test_the_number_of_unready_reasons_is_limited(tmp_path: Path) -> None:
                     only_partition(await wire.ask(produce("t", batch_of(b"x"), partition=partition), 9)).error_code
                     == 56
                 )
-            assert len(node.unready_reasons()) == MAX_REASONS
+            assert len(node.readiness.reasons()) == MAX_REASONS
 
     asyncio.run(scenario())
 
@@ -70,7 +71,7 @@ def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
             assert answer.topics[0].error_code != 0
         async with asyncio.timeout(5):
             await node.has_failed.wait()
-        assert node.unready_reasons() == ["the metadata log can't be applied: a command from the future"]
+        assert node.readiness.reasons() == ["the metadata log can't be applied: a command from the future"]
         await node.stop()
 
     asyncio.run(scenario())

@@ -1,0 +1,57 @@
+"""Whether the node can serve clients, and why not. /readyz and the overview page show the answer."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.cluster.errors import RemovedFromCluster
+
+if TYPE_CHECKING:
+    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.metadata.proposer import Proposer
+    from walrusmq.broker.partitions.leases import Leases
+    from walrusmq.broker.runtime.life import Life
+    from walrusmq.segments.store import SegmentStore
+
+#: The limit on /readyz lines of each kind.
+MAX_REASONS = 20
+
+
+class Readiness:
+    """Looks at the node's parts each time it is asked, and keeps no state."""
+
+    def __init__(self, me: Identity, life: Life, store: SegmentStore, proposer: Proposer, leases: Leases) -> None:
+        self._me = me
+        self._life = life
+        self._store = store
+        self._proposer = proposer
+        self._leases = leases
+
+    def reasons(self) -> list[str]:
+        """The reasons why clients can't be served, one line each. Empty if the node is ready."""
+        if not self._life.is_serving:
+            return [self._why_not_serving()]
+        problems = self._store.write_failures()[:MAX_REASONS]
+        if self._proposer.log.is_disk_failing:
+            problems.append("the metadata log can't be written")
+        if not self._leases.is_valid:
+            problems.append("no controller answers: a majority of the voters must be up and reachable")
+        return problems
+
+    def warnings(self) -> list[str]:
+        """Problems that need attention but don't stop clients, one line each."""
+        try:
+            names = self._store.names_set_aside()
+        except OSError as error:
+            return [f"warning: the data folder can't be read: {error}"]
+        return [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
+
+    def _why_not_serving(self) -> str:
+        life = self._life
+        if isinstance(life.failure, RemovedFromCluster):
+            return str(life.failure)
+        if life.failure is not None:
+            return f"the metadata log can't be applied: {life.failure}"
+        if life.is_withdrawn:
+            return str(RemovedFromCluster(self._me.node_id))
+        return "stopping" if life.is_stopping else "starting"
