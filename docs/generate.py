@@ -43,7 +43,7 @@ def apis() -> str:
 def topic_configs() -> str:
     """Each topic setting that has an effect."""
     return table(
-        ("setting", "allowed", "where the topic says nothing", "meaning"),
+        ("setting", "allowed", "default from", "meaning"),
         (
             (f"`{config.name}`", config.type.allowed, f"`{config.node_config}`", config.documentation)
             for config in TOPIC_CONFIGS.values()
@@ -104,7 +104,7 @@ def kafka_metrics() -> str:
 
 
 def rooms() -> str:
-    """The rooms of the broker from top to bottom, each with those that it imports from."""
+    """The packages of the broker from top to bottom, each with those that it imports from."""
     broker = DOCS.parent / "broker"
     arrows: dict[str, Counter[str]] = {}
     for source in broker.rglob("*.py"):

@@ -1,4 +1,4 @@
-"""Every setting of a node: name, type, default, allowed values and meaning, in one table.
+"""The settings of a node: name, type, default, allowed values and meaning. The rest are in ``topic_defaults``.
 
 The setting ``x.y.z`` is the flag ``--x-y-z``, the variable ``WALRUS_X_Y_Z``, the key ``x.y.z`` in a TOML file and the
 attribute ``x_y_z`` of :class:`Settings`. Settings that Kafka has too have Kafka's name and meaning. Sizes are in bytes,
@@ -21,14 +21,15 @@ from walrusmq.broker.settings.sources import (
     Source,
     as_text,
     in_our_terms,
+    kafkas,
     named,
     origin_in_words,
+    ours,
     read_settings_file,
     unknown_setting,
 )
+from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import (
-    AS_PRODUCED,
-    COMPRESSION_TYPE,
     HIDDEN,
     MAX_INT32,
     MAX_INT64,
@@ -37,13 +38,10 @@ from walrusmq.broker.settings.value_types import (
     AddressText,
     Boolean,
     Choice,
-    Decimal,
     HiddenText,
     Integer,
     SecretText,
     Text,
-    ValueType,
-    WordList,
     missing_codec,
 )
 
@@ -55,20 +53,8 @@ MAX_PORT = 65_535
 LEAST_SECRET_CHARACTERS = 16
 
 
-def ours(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
-    """A setting that Kafka doesn't have, or that works differently there."""
-    row = (value_type, default, meaning, False, is_changeable)
-    return dataclasses.field(default=default, metadata={"row": row})
-
-
-def kafkas(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
-    """A setting with Kafka's name and Kafka's meaning."""
-    row = (value_type, default, meaning, True, is_changeable)
-    return dataclasses.field(default=default, metadata={"row": row})
-
-
 @dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Settings:
+class Settings(TopicDefaults):
     """The settings of one node, checked; :meth:`load` makes them from text."""
 
     # Where the node lives
@@ -160,75 +146,12 @@ class Settings:
         is_changeable=True,
     )
 
-    # Topics
+    # Topics and their upkeep
     auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
-    num_partitions: int = kafkas(Integer(1), 1, "The default number of partitions for new topics.")
-    default_replication_factor: int = kafkas(Integer(1, 32767), 1, "The default replication factor for new topics.")
-    message_max_bytes: int = kafkas(
-        Integer(0),
-        1048588,
-        "The largest record batch, after compression. Topics: max.message.bytes.",
-        is_changeable=True,
-    )
-    compression_type: str = kafkas(
-        COMPRESSION_TYPE,
-        AS_PRODUCED,
-        "The codec that batches are stored in. producer: the codec that the producer chose. Topics: compression.type.",
-        is_changeable=True,
-    )
-    log_message_timestamp_type: Literal["CreateTime", "LogAppendTime"] = kafkas(
-        Choice("CreateTime", "LogAppendTime"),
-        "CreateTime",
-        "CreateTime keeps the timestamps of producers, LogAppendTime sets the time of arrival. Topics: "
-        "message.timestamp.type.",
-        is_changeable=True,
-    )
-    log_message_timestamp_before_max_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        MAX_INT64,
-        "How far a record's timestamp may be in the past. Topics: message.timestamp.before.max.ms.",
-        is_changeable=True,
-    )
-    log_message_timestamp_after_max_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        3_600_000,
-        "How far a record's timestamp may be in the future. Topics: message.timestamp.after.max.ms.",
-        is_changeable=True,
-    )
-
-    # Segments and retention
-    max_segment_entries: int = ours(
-        Integer(1, MAX_INT64),
-        1_000_000,
-        "The number of entries at which a segment is sealed. Topics: walrus.segment.entries.",
-        is_changeable=True,
-    )
-    segment_rotation: str = ours(
-        Choice("on", "off"),
-        "on",
-        "Whether the next segment opens on the next node, so that load spreads. Topics: walrus.rotation.",
-        is_changeable=True,
-    )
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),
         True,
         "Move idle partitions after nodes join or leave, so that all nodes lead about the same number.",
-    )
-    log_segment_bytes: int = kafkas(
-        Integer(1 << 20), 1 << 30, "The size at which a segment is sealed. Topics: segment.bytes.", is_changeable=True
-    )
-    log_roll_ms: int = kafkas(
-        Integer(1, MAX_INT64),
-        604_800_000,
-        "The age at which a segment is sealed, unless it is empty. Topics: segment.ms.",
-        is_changeable=True,
-    )
-    log_segment_delete_delay_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        60_000,
-        "How long a segment's files are kept after it is compacted or removed. Raise it if copying the data folder "
-        "of a running node takes longer. Topics: file.delete.delay.ms.",
-        is_changeable=True,
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),
@@ -237,57 +160,11 @@ class Settings:
         is_changeable=True,
     )
     monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")
-    log_retention_ms: int = kafkas(
-        Integer(-1, MAX_INT64, but_not=0),
-        604_800_000,
-        "The age at which sealed segments are removed. -1: never. Topics: retention.ms.",
-        is_changeable=True,
-    )
-    log_retention_bytes: int = kafkas(
-        Integer(-MAX_INT64 - 1, MAX_INT64),
-        -1,
-        "The size of a partition above which its oldest sealed segments are removed. -1: no limit. Topics: "
-        "retention.bytes.",
-        is_changeable=True,
-    )
     log_retention_check_interval_ms: int = kafkas(
         Integer(1, MAX_INT64), 300_000, "How often retention looks for segments to remove."
     )
-
-    # Compaction
-    log_cleanup_policy: tuple[str, ...] = kafkas(
-        WordList("compact", "delete"),
-        ("delete",),
-        "What happens to old segments. delete: they are removed. compact: only the last value of each key stays. "
-        "Topics: cleanup.policy.",
-        is_changeable=True,
-    )
     log_cleaner_backoff_ms: int = kafkas(
         Integer(0, MAX_INT64), 15_000, "How often compaction looks for work.", is_changeable=True
-    )
-    log_cleaner_delete_retention_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        86_400_000,
-        "How long a deleted key (a record without a value) stays after compaction. Topics: delete.retention.ms.",
-        is_changeable=True,
-    )
-    log_cleaner_max_compaction_lag_ms: int = kafkas(
-        Integer(1, MAX_INT64),
-        MAX_INT64,
-        "The age at which a record is compacted even if little of the log is new. Topics: max.compaction.lag.ms.",
-        is_changeable=True,
-    )
-    log_cleaner_min_cleanable_ratio: float = kafkas(
-        Decimal(1),
-        0.5,
-        "The share of a log that must be new before it is compacted again. Topics: min.cleanable.dirty.ratio.",
-        is_changeable=True,
-    )
-    log_cleaner_min_compaction_lag_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        0,
-        "The age below which a record is never compacted. Topics: min.compaction.lag.ms.",
-        is_changeable=True,
     )
 
     # Durability
@@ -298,18 +175,6 @@ class Settings:
         "when the operating system decides.",
     )
     fsync_interval_ms: int = ours(Integer(1), 1000, "How often files are synced if fsync is interval.")
-    log_flush_interval_messages: int = kafkas(
-        Integer(1, MAX_INT64),
-        MAX_INT64,
-        "Sync a log each time it has gained this many records. Topics: flush.messages.",
-        is_changeable=True,
-    )
-    log_flush_interval_ms: int = kafkas(
-        Integer(0, MAX_INT64),
-        MAX_INT64,
-        "Sync a log when its oldest unsynced record is this old. Topics: flush.ms.",
-        is_changeable=True,
-    )
 
     # Consumer groups
     group_min_session_timeout_ms: int = kafkas(
@@ -594,9 +459,10 @@ class Settings:
                 )
 
 
+#: The node's own settings, then the defaults of topics.
 SETTINGS: dict[str, Setting] = {
     name: Setting(name, *field.metadata["row"])
-    for field in dataclasses.fields(Settings)
+    for field in sorted(dataclasses.fields(Settings), key=lambda field: hasattr(TopicDefaults, field.name))
     if field.metadata
     for name in (field.name.replace("_", "."),)
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -100,6 +101,18 @@ class Setting(NamedTuple):
     def render(self, value: object) -> str | None:
         """The value as text, None if it is unset."""
         return None if value is None else self.type.render(value)
+
+
+def ours(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
+    """A setting that Kafka doesn't have, or that works differently there."""
+    row = (value_type, default, meaning, False, is_changeable)
+    return dataclasses.field(default=default, metadata={"row": row})
+
+
+def kafkas(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
+    """A setting with Kafka's name and Kafka's meaning."""
+    row = (value_type, default, meaning, True, is_changeable)
+    return dataclasses.field(default=default, metadata={"row": row})
 
 
 def as_text(name: str, value: object, where: str) -> str:

@@ -1,6 +1,6 @@
 """The settings that a topic can have, and how they configure its log.
 
-Most defaults come from ``node_settings``. Kafka's other topic settings are in ``without_effect``.
+Their defaults are in ``topic_defaults``. Kafka's other topic settings are in ``without_effect``.
 """
 
 from __future__ import annotations

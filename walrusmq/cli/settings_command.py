@@ -39,12 +39,14 @@ SECTIONS = {
     "lease.ms": "Sessions",
     "node.draining": "Maintenance",
     "auto.create.topics.enable": "Topics",
-    "max.segment.entries": "Segments and retention",
-    "log.cleanup.policy": "Compaction",
     "fsync": "Durability",
     "group.min.session.timeout.ms": "Consumer groups",
     "socket.request.max.bytes": "Limits",
     "log.level": "The process",
+    "num.partitions": "Topic defaults",
+    "max.segment.entries": "Topic defaults for segments and retention",
+    "log.cleanup.policy": "Topic defaults for compaction",
+    "log.flush.interval.messages": "Topic defaults for syncing",
 }
 """The first setting of each section of ``--help-all``."""
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from walrusmq.broker.settings import Settings
@@ -14,6 +16,7 @@ from walrusmq.broker.settings.topic_configs import (
     log_config,
     validate,
 )
+from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import CODECS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
 from walrusmq.protocol.errors import ErrorCode, InvalidConfig
@@ -261,3 +264,9 @@ def test_a_topic_without_a_cleanup_policy_keeps_everything() -> None:
 def test_compact_only_can_come_from_the_topic_or_the_node(policy: str, is_only_so: bool) -> None:
     assert log_config({"cleanup.policy": policy}, Settings.load()).is_only_compacted is is_only_so
     assert log_config({}, Settings.load({"log.cleanup.policy": policy})).is_only_compacted is is_only_so
+
+
+def test_the_default_of_every_topic_config_is_in_topic_defaults() -> None:
+    inherited = {config.node_config for config in TOPIC_CONFIGS.values()}
+    declared = {field.name.replace("_", ".") for field in dataclasses.fields(TopicDefaults)}
+    assert declared == inherited | {"num.partitions", "default.replication.factor"}
