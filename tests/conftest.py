@@ -37,7 +37,10 @@ gc.set_threshold(YOUNG_OBJECTS)
 
 def pytest_configure(config: pytest.Config) -> None:
     """Compile the sources once. Without that, hundreds of brokers would do it where Python may not write bytecode."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # in a background job, children would ignore Ctrl-C
+    # Children inherit ignored signals: SIGINT in a background job, and SIGHUP under nohup. A handler isn't inherited.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)
     sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():
