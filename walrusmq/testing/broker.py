@@ -161,8 +161,8 @@ class Broker(Contents):
         async def forget(node: Node) -> None:
             self._plan.faults.clear()
             self._plan.end_delays()
-            await delete_groups(node)
-            await delete_topics(node)
+            await delete_groups(node.services)
+            await delete_topics(node.services)
 
         self._ask(forget)
 
@@ -190,22 +190,22 @@ class Broker(Contents):
         says what is wrong with the topic.
         """
         named = {config.replace("_", "."): str(value) for config, value in configs.items()}
-        self._ask(lambda node: create_topic(node, name, partitions, named))
+        self._ask(lambda node: create_topic(node.services, name, partitions, named))
 
     def records(self, topic: str) -> list[Record]:
         """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
-        return self._ask(lambda node: records_of(node, topic))
+        return self._ask(lambda node: records_of(node.services, topic))
 
     @property
     def groups(self) -> dict[str, Group]:
         """The consumer groups by name, with their members and offsets."""
-        return self._ask(groups_of)
+        return self._ask(lambda node: groups_of(node.services))
 
     def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return self._ask(lambda _: work())
 
     def _spans(self) -> dict[TopicPartition, Span]:
-        return self._ask(spans_of)
+        return self._ask(lambda node: spans_of(node.services))
 
     def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
         """Fail the next requests of this type with a Kafka error, without carrying them out.
@@ -235,23 +235,23 @@ class Broker(Contents):
 
         >>> broker.expire_session(broker.groups["billing"].members[0])
         """
-        self._ask(lambda node: expire_session(node, member))
+        self._ask(lambda node: expire_session(node.services, member))
 
     def rebalance(self, group: str) -> None:
         """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
-        self._ask(lambda node: rebalance(node, group))
+        self._ask(lambda node: rebalance(node.services, group))
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""
-        self._ask(lambda node: maintenance.roll_over(node, topic))
+        self._ask(lambda node: maintenance.roll_over(node.services, topic))
 
     def compact(self) -> None:
         """Compact all topics with ``cleanup.policy=compact``, up to their last records."""
-        self._ask(maintenance.compact)
+        self._ask(lambda node: maintenance.compact(node.services, node.cleaner))
 
     def apply_retention(self) -> None:
         """Remove the records that exceed their topic's retention time or size."""
-        self._ask(maintenance.apply_retention)
+        self._ask(lambda node: maintenance.apply_retention(node.services, node.retention))
 
     def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in the broker's thread, and return its result."""

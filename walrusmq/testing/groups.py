@@ -10,12 +10,12 @@ from walrusmq.testing.contents import Group, Member, no_group
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.group import Group as CoordinatedGroup
-    from walrusmq.broker.node import Node
+    from walrusmq.broker.handlers.context import Services
 
 
-async def groups_of(node: Node) -> dict[str, Group]:
+async def groups_of(node: Services) -> dict[str, Group]:
     """Every group by its name."""
-    coordinator = node.coordinator
+    coordinator = node.groups()
     found = {}
     for group in coordinator.groups():
         committed = coordinator.committed.of(group.group_id)
@@ -35,33 +35,33 @@ async def groups_of(node: Node) -> dict[str, Group]:
     return found
 
 
-async def expire_session(node: Node, member: Member) -> None:
+async def expire_session(node: Services, member: Member) -> None:
     """Remove a member from its group. It finds out at its next heartbeat. Raises LookupError."""
     group = _coordinated(node, member.group)
-    codes = group.leave([(member.id, None)], node.coordinator.now_ms())
-    node.coordinator.act(group)
+    codes = group.leave([(member.id, None)], node.groups().now_ms())
+    node.groups().act(group)
     if any(codes):
         raise LookupError(f"{member.id} isn't in the group {member.group!r} any more")
 
 
-async def rebalance(node: Node, name: str) -> None:
+async def rebalance(node: Services, name: str) -> None:
     """Make all members of a group rejoin. Raises LookupError."""
     group = _coordinated(node, name)
-    group.rebalance(node.coordinator.now_ms())
-    node.coordinator.act(group)
+    group.rebalance(node.groups().now_ms())
+    node.groups().act(group)
 
 
-async def delete_groups(node: Node) -> None:
+async def delete_groups(node: Services) -> None:
     """Delete all groups. Members that are still there join again, and find nothing committed."""
-    coordinator = node.coordinator
+    coordinator = node.groups()
     for group in coordinator.groups():
         group.leave([(member_id, None) for member_id in group.members], coordinator.now_ms())
         coordinator.act(group)
         await coordinator.delete(group.group_id)
 
 
-def _coordinated(node: Node, name: str) -> CoordinatedGroup:
-    group = node.coordinator.group(name)
+def _coordinated(node: Services, name: str) -> CoordinatedGroup:
+    group = node.groups().group(name)
     if group is None:
-        raise no_group(name, {group.group_id: group for group in node.coordinator.groups()})
+        raise no_group(name, {group.group_id: group for group in node.groups().groups()})
     return group

@@ -16,7 +16,7 @@ from walrusmq.testing.contents import Span
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from walrusmq.broker.node import Node
+    from walrusmq.broker.handlers.context import Services
     from walrusmq.segments.partition import Partition
 
 READ_BYTES = 1 << 20
@@ -25,7 +25,7 @@ RETRY_S = 0.002
 """The retry interval while a segment's index is being built."""
 
 
-async def records_of(node: Node, topic: str) -> list[Record]:
+async def records_of(node: Services, topic: str) -> list[Record]:
     """Every committed record of a topic, by partition and offset. Empty if there is no such topic."""
     known = node.image.topics_by_name.get(topic)
     found: list[Record] = []
@@ -36,7 +36,7 @@ async def records_of(node: Node, topic: str) -> list[Record]:
     return found
 
 
-async def spans_of(node: Node) -> dict[TopicPartition, Span]:
+async def spans_of(node: Services) -> dict[TopicPartition, Span]:
     """Where each partition of the users' topics begins and ends."""
     spans = {}
     for topic, index, _ in node.image.partitions():

@@ -15,10 +15,10 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTo
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from walrusmq.broker.node import Node
+    from walrusmq.broker.handlers.context import Services
 
 
-async def create_topic(node: Node, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:
+async def create_topic(node: Services, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:
     """Create a topic that can be used at once, on all nodes. Raises BrokerError, as `Admin` does."""
     wanted = CreatableTopic(
         name=name,
@@ -33,7 +33,7 @@ async def create_topic(node: Node, name: str, partitions: int | None, configs: M
     await node.proposer.others_have_applied()
 
 
-async def delete_topics(node: Node) -> None:
+async def delete_topics(node: Services) -> None:
     """Delete all topics except internal ones."""
     topics = [topic for topic in node.image.topics.values() if not is_internal(topic.name)]
     await asyncio.gather(*(node.proposer.propose(DeleteTopic(topic_id=topic.id)) for topic in topics))
