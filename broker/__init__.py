@@ -1,4 +1,9 @@
-"""A single node's broker. ``node.py`` assembles the subpackages, and each ``__init__.py`` describes its files."""
+"""One node of the broker. ``node`` builds it from the packages, and ``data_folder`` locks its folder.
+
+A request arrives in ``server`` and is answered by a file in ``handlers``. Handlers use ``groups``, ``partitions``,
+``cluster``, ``metadata`` and ``settings``. ``gateway``, ``overview`` and ``monitoring`` serve the other ports, and all
+of them build on ``runtime``. Each package's ``__init__.py`` says what its files do.
+"""
 
 import sys
 

@@ -1,11 +1,10 @@
-"""This node's records: partitions as chains of segments on disk.
+"""This node's records: partitions as chains of segments. `SegmentStore` in ``store`` has those of one data folder.
 
-``SegmentStore`` (store.py) has all partitions of a data folder; ``Partition`` (partition.py) appends,
-and ``PartitionLog`` (partition_log.py), on which it is built, reads.
-
-- An append: ``append_queue``, then ``Partition.append``, which checks the ``lease`` first. ``slow_writes`` and
-  ``commit`` write and sync. ``full_disk`` tracks the appends that the disk refuses.
-- The end of a segment: ``thresholds`` says when it is due, ``sealing`` seals it.
-- Sealed segments: ``chain``, ``lookups`` by time, ``compaction``; ``held_segments`` are those of other leaders.
-- The files of one segment, and their recovery: ``log/``.
+- Appending: ``append_queue`` is the entry point. ``preparation`` unpacks, ``partition`` checks the ``lease`` and
+  writes, and ``commit`` syncs. ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
+- Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
+- Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
+  its ``facts`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
+  nodes, ``held_segments`` and ``copied_files``.
+- Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` ``files`` and ``background`` threads.
 """

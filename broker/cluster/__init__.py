@@ -1,7 +1,9 @@
-"""A node's part in its cluster. `Cluster` is this package's interface, even on a single node.
+"""A node's part in its cluster. `Cluster` in ``cluster`` is this package's interface, even on a single node.
 
-- How a node joins, stays and leaves: ``membership``, ``registration`` and ``heartbeats``, ``removal``.
+- How a node joins, stays and leaves: ``membership``, ``registration`` and ``heartbeats``, ``removal``, and their
+  ``errors``. ``lost_majority`` lets a surviving node continue alone.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``), who may join (``admission``),
-  who votes (``voters``).
-- Communication between nodes: ``peers``, ``relays`` and ``answers``.
+  and who votes (``voters``).
+- Talking to other nodes: ``multi_node`` sets up ``peers`` and ``relays``, and ``answers`` is the table of handlers.
+  ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until all have applied a change.
 """

@@ -1,6 +1,8 @@
-"""Consumer groups and their committed offsets.
+"""Consumer groups and their committed offsets. `GroupCoordinator` in ``coordinator`` is the entry point.
 
-``GroupCoordinator`` (coordinator.py) is the entry point: it finds or creates a request's group, and carries out the
-group's decisions. ``Group`` (group.py) decides and has no I/O. ``CommittedOffsets`` manages offsets, and both keep
-their state in the topic ``__consumer_offsets`` (offsets_log.py).
+- ``coordinator`` finds a request's group and carries out the group's decisions. It loads groups and offsets at startup,
+  and whenever this node takes over a partition of ``__consumer_offsets``.
+- ``group`` is the state machine, without I/O. It has ``members``, and its outputs are ``group_messages``.
+- ``committed_offsets`` commits and deletes offsets. ``offsets`` has their form in memory and on disk.
+- ``offsets_log`` reads and appends to ``__consumer_offsets``, where groups and offsets are stored.
 """

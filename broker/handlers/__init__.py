@@ -1,6 +1,11 @@
-"""One file per request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
+"""A file for each request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
 
-``context`` has what a handler may use.
+The other files support them. ``context`` has what a handler may use.
+
+- Produce: ``produce_fast_path`` skips decoding. (Duplicate batches are detected in ``segments/log/producers.py``.)
+- Fetch: ``fetch_sessions``, and ``fetch_progress``, which detects stuck consumers.
+- What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
+- ``response_sizes`` limits responses. ``acl_checks`` and ``authorized_operations`` answer for a broker without ACLs.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""The whole cluster at a glance: the page for browsers, and the metrics under kafka_exporter's names.
+"""The whole cluster at a glance: the page for browsers (``pages``), and kafka_exporter's metrics (``kafka_metrics``).
 
-Every node can answer for the cluster. It knows the metadata, and asks the others for live data: the offsets of their
-partitions and groups (``cluster_activity``). Nothing here runs unless a page is requested.
+Every node can answer for the cluster. Nothing here runs unless a page is requested.
+
+- ``cluster_activity`` asks all nodes for live data, and each reports its ``own_activity`` and ``record_times``.
+- ``live_picture`` is what open pages show: the ``segment_map``, the ``lag`` of groups, and the cluster's ``problems``.
+  ``last_records`` reads the end of a topic.
 """
 
 PATHS = ("/", "/overview.js", "/overview.css", "/uplot.js", "/uplot.css", "/live", "/records", "/metrics/kafka")

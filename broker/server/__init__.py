@@ -1,4 +1,6 @@
-"""The client and HTTP ports. Turns socket bytes into frames and requests, and responses back into bytes.
+"""Turns socket bytes into requests, and responses back into bytes. It knows no handler.
 
-``Listener`` accepts connections, ``Dispatcher`` finds a request's handler. Neither knows any request type.
+- ``listener`` accepts clients. A ``connection`` reads frames, within the limits of ``request_memory``.
+- ``dispatcher`` decodes a request and calls its handler, by the rules in ``handling``. ``outgoing`` sends the response.
+- ``refusals`` logs refused clients, and ``tracing`` times requests. ``http`` is a small HTTP server.
 """

@@ -1,6 +1,9 @@
-"""Settings of nodes and configs of topics: their names, types, defaults and meanings.
+"""Settings of nodes and configs of topics. `Settings` holds a node's values, and `SETTINGS` describes each one.
 
-``Settings`` are those of one node, ``SETTINGS`` describes each of them; ``topic_configs`` has those of topics.
+- ``node_settings`` and ``topic_defaults`` have the names, defaults and meanings. ``topic_configs`` has what a single
+  topic can override. Kafka's other settings are accepted, but ``without_effect``.
+- ``sources`` reads flags, variables and files, and ``value_types`` parses the values.
+- ``config_rows`` shows them to clients.
 """
 
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings

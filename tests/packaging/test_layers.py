@@ -1,7 +1,9 @@
-"""import-linter really enforces the layers, through the symbolic links in ``walrusmq/``."""
+"""The source tree keeps its shape: layers, no import circles, and a guide in each package."""
 
 from __future__ import annotations
 
+import ast
+import re
 import shutil
 import subprocess
 import sys
@@ -37,6 +39,7 @@ MODULES = {
 }
 """One module from each folder."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client"}
+PACKAGES = sorted(path.parent for folder in ("broker", "segments") for path in (ROOT / folder).rglob("__init__.py"))
 
 
 @pytest.fixture
@@ -90,3 +93,13 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
 def test_each_request_type_has_a_file_under_its_own_name() -> None:
     for key, module in HANDLER_MODULES.items():
         assert module.rpartition(".")[2].replace("_", "") == API_BY_KEY[key].name.lower()
+
+
+@pytest.mark.parametrize("package", PACKAGES, ids=lambda package: str(package.relative_to(ROOT)))
+def test_a_package_explains_all_its_files_in_ten_lines(package: Path) -> None:
+    guide = ast.get_docstring(ast.parse((package / "__init__.py").read_text())) or ""
+    files = {path.stem for path in package.iterdir() if path.suffix == ".py" or (path / "__init__.py").exists()}
+    if package.name == "handlers":
+        files -= {module.rpartition(".")[2] for module in HANDLER_MODULES.values()}
+    assert set(re.findall(r"``([a-z][a-z_]*)``", guide)) == files - {"__init__"}
+    assert len(guide.splitlines()) <= 10
