@@ -225,7 +225,10 @@ def test_a_cancelled_start_leaves_nothing_behind(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(0.1)
         is_closed.set()
 
+    open_logs = Node._open_logs
+
     async def hang(node: Node) -> None:
+        await open_logs(node)
         node._opened.push_async_callback(close_slowly)
         is_half_started.set()
         await asyncio.Future()
@@ -239,5 +242,5 @@ def test_a_cancelled_start_leaves_nothing_behind(tmp_path: Path, monkeypatch: py
         assert is_closed.is_set(), "the folder was removed before the node had closed its parts"
 
     with nothing_left_behind(tmp_path, monkeypatch):
-        monkeypatch.setattr(Node, "_end_draining", hang)  # by then, its logs and ports are open
+        monkeypatch.setattr(Node, "_open_logs", hang)  # by then, its logs and its internal port are open
         asyncio.run(scenario())
