@@ -1,8 +1,9 @@
 """The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
 A batch waits while a thread checks or unpacks it, while the partition's segment is being sealed or gets its file, and
-while the disk is slow. Later batches for the partition queue up behind it, with one exception: unpacking delays only
-the same sender's batches, so that other clients don't pay for it.
+while the disk is slow. Later batches for the partition queue up behind it, with two exceptions. Unpacking delays only
+the same sender's batches, so that other clients don't pay for it. And after a leader change, a batch that has overtaken
+its producer's earlier ones steps aside until the previous leader has handed them over.
 
 Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
 """
@@ -15,6 +16,7 @@ import os
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
+from itertools import chain
 from time import perf_counter
 from typing import NamedTuple
 
@@ -25,9 +27,10 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     RequestTimedOut,
 )
+from walrusmq.protocol.records.header import parse_header
 from walrusmq.segments.background import FairThreads
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.producers import UNKNOWN_SENDER, address_of
+from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, Partition, SegmentStopped
 from walrusmq.segments.preparation import checked, needs_preparation, prepared
@@ -43,6 +46,8 @@ MAX_WAITING_BATCHES = 50_000
 """The same limits in batches, since each has 1.5 KB of overhead."""
 ROOM_FOR_NEWCOMERS = 2
 """The limits are multiplied by this for a sender with nothing queued, so that heavy senders can't starve it."""
+MAX_EARLY_S = 0.1
+"""How long a batch waits for its producer's earlier ones. After that, the producer has to retry."""
 MAX_THREADS = 4
 """Threads that unpack batches. Each may hold a batch and what it unpacks to."""
 MAX_TURN_S = 0.005
@@ -57,7 +62,7 @@ Done = Callable[["Appended | KafkaError"], None]
 class Waiting:
     """A queued batch."""
 
-    __slots__ = ("batch", "done", "is_checked", "is_refused", "is_withdrawn", "sender", "size")
+    __slots__ = ("batch", "done", "is_checked", "is_overdue", "is_refused", "is_withdrawn", "sender", "size", "timer")
 
     def __init__(self, batch: memoryview, done: Done, sender: int, *, is_refused: bool) -> None:
         self.batch = batch
@@ -69,6 +74,9 @@ class Waiting:
         self.is_refused = is_refused
         """Whether its timestamps were refused. It is then unpacked to find the offending records."""
         self.is_withdrawn = False
+        self.timer: asyncio.TimerHandle | None = None
+        """Limits its wait for earlier batches, and then sets `is_overdue`."""
+        self.is_overdue = False
 
     def withdraw(self) -> None:
         """Cancel the append because the request timed out, unless it has already started."""
@@ -87,6 +95,7 @@ class _Line:
     """One partition's queue."""
 
     __slots__ = (
+        "early",
         "is_due",
         "is_handed_over",
         "is_writing",
@@ -104,6 +113,8 @@ class _Line:
         """In the order in which they will be appended."""
         self.unpacking: dict[int, deque[Waiting]] = {}
         """By sender. The first batch is being unpacked, and the others wait for it."""
+        self.early: dict[int, list[Waiting]] = {}
+        """By producer id: batches that wait for the producer's earlier ones."""
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self.is_writing = False
@@ -154,6 +165,8 @@ class AppendQueue:
             return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender))
         except InvalidTimestamp as error:
             return self._wait(partition, batch, done, sender, refusal=error)
+        except EarlierBatchesPending:
+            return self._wait(partition, batch, done, sender)
 
     def resume(self, partition: Partition) -> None:
         """Process the partition's queue, now that its next segment is open or the partition is gone."""
@@ -170,7 +183,7 @@ class AppendQueue:
         line = self._lines.pop(partition, None)
         if line is None:
             return []
-        waiting = [*line.ready, *(each for batches in line.unpacking.values() for each in batches)]
+        waiting = list(chain(*line.early.values(), line.ready, *line.unpacking.values()))
         line.ready.clear()
         line.is_handed_over = True
         handed_over = []
@@ -332,10 +345,12 @@ class AppendQueue:
             elif type(outcome) is InvalidTimestamp and not waiting.is_refused:
                 waiting.is_refused = True
                 self._add(line, waiting)
+            elif type(outcome) is EarlierBatchesPending and not waiting.is_overdue:
+                self._step_aside(line, waiting)
             else:
                 self._report(line, waiting, outcome)
-        if not (line.waiting_batches or line.refusal):
-            self._lines.pop(partition, None)
+        if not (line.waiting_batches or line.refusal) and self._lines.get(partition) is line:
+            del self._lines[partition]
 
     def _outcome(self, line: _Line, waiting: Waiting) -> Appended | KafkaError | None:
         """The outcome of an append, or None while a thread writes it."""
@@ -355,6 +370,21 @@ class AppendQueue:
             return partition.append(waiting.batch, now_ms, waiting.sender)
         except Exception as error:
             return append_error(partition, error)
+
+    def _step_aside(self, line: _Line, waiting: Waiting) -> None:
+        """Hold a batch back until another one of its producer is appended, or its time is up."""
+        line.early.setdefault(parse_header(waiting.batch).producer_id, []).append(waiting)
+        if waiting.timer is None:
+            waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, line, waiting)
+
+    def _overdue(self, line: _Line, waiting: Waiting) -> None:
+        waiting.is_overdue = True
+        self._retry_early(line, waiting)
+
+    def _retry_early(self, line: _Line, waiting: Waiting) -> None:
+        """Requeue the batches of this one's producer that have stepped aside."""
+        line.ready += line.early.pop(parse_header(waiting.batch).producer_id, ())
+        self._soon(line)
 
     def _check(self, line: _Line) -> None:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
@@ -402,9 +432,13 @@ class AppendQueue:
     def _report(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
         """Dequeue a batch, and report its outcome."""
         self._release(line, waiting)
+        if line.early and isinstance(outcome, Appended):
+            self._retry_early(line, waiting)
         _report(line.partition, waiting, outcome)
 
     def _release(self, line: _Line, waiting: Waiting) -> None:
+        if waiting.timer is not None:
+            waiting.timer.cancel()
         line.waiting_bytes -= waiting.size
         line.waiting_batches -= 1
         self.waiting_bytes -= waiting.size

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from functools import partial
 from itertools import islice
@@ -47,7 +46,6 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import TransactionsNotSupported, codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.segments.append_queue import Waiting
-from walrusmq.segments.log.producers import EarlierBatchesPending
 from walrusmq.segments.preparation import RecordsRefused
 
 if TYPE_CHECKING:
@@ -67,9 +65,6 @@ LEGAL_ACKS = (-1, 0, 1)
 MAX_KINDS = 4
 #: The limit on record errors per response. A small request can have millions of them.
 MAX_RECORD_ERRORS = 100
-#: Retries and delay for a batch whose predecessors may still arrive from the previous leader.
-MAX_TRIES = 30
-RETRY_S = 0.003
 #: Errors for which Kafka omits the log start offset: disk errors, and those found before the log is reached.
 WITHOUT_LOG_START = (
     CorruptMessage, InvalidTopic, KafkaStorageError, MessageTooLarge, NotLeaderOrFollower, NotOneBatch,
@@ -127,8 +122,6 @@ def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context
                     if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
                         batch = checked(batch, partition, context.api_version)
                     answer.append(partition, batch, part)
-                except EarlierBatchesPending:
-                    answer.append_later(partition, memoryview(bytearray(batch)), part, MAX_TRIES)
                 except KafkaError as error:
                     fail(part, error, partition)
             yield
@@ -205,23 +198,6 @@ class ProduceAnswer:
             self._waits[id(part)] = part, appended
         else:
             self._appended(partition, appended, size, part)
-
-    def append_later(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse, tries: int) -> None:
-        """Retry the batch after the previous leader has handed over the producer's earlier ones."""
-        self._waits[id(part)] = part, None
-        asyncio.get_running_loop().call_later(RETRY_S, self._try_again, partition, batch, part, tries - 1)
-
-    def _try_again(self, partition: Partition, batch: memoryview, part: PartitionProduceResponse, tries: int) -> None:
-        if self._waits.pop(id(part), None) is None:
-            return  # the request has timed out
-        try:
-            self.append(partition, batch, part)
-        except KafkaError as error:
-            if tries and isinstance(error, EarlierBatchesPending):
-                self.append_later(partition, batch, part, tries)
-                return
-            fail(part, error, partition)
-        self._finish_if_done()
 
     def pass_on(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
         """Forward the batch to the new leader if this node led the partition a moment ago. Otherwise refuse it."""

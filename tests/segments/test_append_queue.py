@@ -24,6 +24,7 @@ from support.segment_stores import (
     roll,
     values,
 )
+from support.waiting import until
 
 from walrusmq.protocol.errors import (
     CorruptMessage,
@@ -39,9 +40,10 @@ from walrusmq.protocol.records.batch import Producer, Record, decode_batch, enco
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments import append_queue
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
-from walrusmq.segments.partition import Appended
+from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import RecordsOutOfTime
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES
+from walrusmq.segments.store import SegmentStore
 
 SENDER = 1
 PLAIN = LogConfig(durability=Durability.NEVER)
@@ -410,3 +412,94 @@ async def test_a_large_batch_can_be_handed_over_while_it_is_checked(tmp_path: Pa
     assert [each.batch.obj for each in store.appends.hand_over(partition)] == [data]
     await store.stop()
     assert (sent.done(), partition.log_end_offset, errors) == (False, 1, [])
+
+
+def taken_over(store: SegmentStore, config: LogConfig = PLAIN) -> Partition:
+    """A partition whose previous leader may still hand over batches."""
+    partition = a_partition(store, config=config)
+    partition.producers.await_hand_over(NOW_MS)
+    return partition
+
+
+async def set_aside(store: SegmentStore, batches: int) -> None:
+    """Wait until this many batches wait for their producers' earlier ones."""
+    lines = store.appends._lines
+    await until(lambda: sum(len(each) for line in lines.values() for each in line.early.values()) == batches)
+
+
+@pytest.mark.parametrize("situation", ["no file yet", "nothing queued", "slow disk", "unpacking"])
+@in_loop
+async def test_a_batch_waits_for_the_earlier_ones_that_the_previous_leader_hands_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, situation: str
+) -> None:
+    monkeypatch.setattr(append_queue, "MAX_EARLY_S", 3600)
+    store = a_store(tmp_path)
+    partition = taken_over(store, GZIP if situation == "unpacking" else PLAIN)
+    if situation == "nothing queued":
+        await offset(send(store, partition, "first"))
+    if situation == "slow disk":
+        store.slow_writes.note(partition, 1.0)
+    start = partition.log_end_offset
+    early = [send(store, partition, text, producer=Producer(7, 0, number)) for number, text in enumerate("cd", 2)]
+    await set_aside(store, 2)
+    assert await offset(send(store, partition, "other", sender=2)) == start, "other producers don't wait"
+    assert store.appends.waiting_batches == 2
+    late = [send(store, partition, text, sender=3, producer=Producer(7, 0, number)) for number, text in enumerate("ab")]
+    assert [await offset(each) - start for each in (*late, *early)] == [1, 2, 3, 4]
+    assert store.appends.waiting_batches == store.appends.waiting_bytes == 0
+    await store.stop()
+
+
+@in_loop
+async def test_a_batch_is_refused_if_the_earlier_ones_do_not_arrive(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = taken_over(store)
+    assert isinstance(await refusal(send(store, partition, "b", producer=Producer(7, 0, 1))), NotLeaderOrFollower)
+    assert partition.log_end_offset == store.appends.waiting_batches == 0
+    await store.stop()
+
+
+@in_loop
+async def test_batches_that_wait_for_earlier_ones_count_towards_the_limits_and_are_handed_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(append_queue, "MAX_EARLY_S", 3600)
+    monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES_PER_PARTITION", 2)
+    store = a_store(tmp_path)
+    partition = taken_over(store)
+    for number in (1, 2):
+        send(store, partition, "x", producer=Producer(7, 0, number))
+    await set_aside(store, 2)
+    assert "is full" in str(await refusal(send(store, partition, "x", producer=Producer(7, 0, 3))))
+    handed_over = store.appends.hand_over(partition)
+    assert [header.parse_header(each.batch).base_sequence for each in handed_over] == [1, 2]
+    assert store.appends.waiting_batches == 0
+    await store.stop()
+
+
+@in_loop
+async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An append from a callback schedules the queue again, and that turn comes after the queue is gone."""
+    monkeypatch.setattr(append_queue, "MAX_TURN_S", 3600)
+    store, image = a_store(tmp_path), Image()
+    partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
+    await append_durably(other, "x")
+    await append_durably(partition, "a")
+    later = []
+
+    def during_the_next_seal(_: object) -> None:
+        partition.stop()
+        later.append(send(store, partition, "d"))
+
+    partition.is_open = other.is_open = False  # so that both batches are queued
+    store.appends.append(partition, memoryview(batch("b")), lambda _: send(store, partition, "c"))
+    store.appends.append(other, memoryview(batch("y")), during_the_next_seal)
+    partition.is_open = other.is_open = True
+    await until(lambda: later)
+    await roll(partition, image)
+    store.appends.resume(partition)
+    await until(later[0].done)
+    assert values(read_all(partition)) == [b"a", b"b", b"c", b"d"]
+    await store.stop()

@@ -13,7 +13,6 @@ from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.reading import only_partition, read_all
 from support.waiting import until
 
-from walrusmq.broker.handlers import produce as produce_module
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -256,7 +255,7 @@ def test_producer_ids_are_unique_across_restarts(tmp_path: Path) -> None:
 def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(produce_module, "MAX_TRIES", 10_000)
+    monkeypatch.setattr("walrusmq.segments.append_queue.MAX_EARLY_S", 3600)
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
