@@ -30,19 +30,19 @@ from walrusmq.consensus.raft.types import (
 )
 
 ELECTION_SAFETY = "election safety"
-ONE_VOTE = "a node votes once in a term"
+ONE_VOTE = "a node votes once per term"
 LEADER_COMPLETENESS = "leader completeness"
 LOG_MATCHING = "log matching"
 STATE_MACHINE_SAFETY = "state machine safety"
-COMMITTED_KEPT = "what is committed is never cut"
-COMMIT_RULE = "a leader counts entries of its own term alone"
-COMMIT_MAJORITY = "a majority has synced what is committed"
+COMMITTED_KEPT = "committed entries are never truncated"
+COMMIT_RULE = "a leader counts replicas only for entries of its own term"
+COMMIT_MAJORITY = "committed entries are synced on a majority"
 PERSIST_FIRST = "nothing is promised before it is synced"
-ONE_CHANGE = "one change of the members at a time"
-SNAPSHOT_FACTS = "a snapshot is what its entries have made"
-ACKNOWLEDGED_KEPT = "what is acknowledged is kept"
-AT_MOST_ONCE = "a command is applied once at the most, and never after a refusal"
-LINEARIZABLE = "answers are linearizable"
+ONE_CHANGE = "one membership change at a time"
+SNAPSHOT_FACTS = "a snapshot matches the entries it replaces"
+ACKNOWLEDGED_KEPT = "acknowledged commands are never lost"
+AT_MOST_ONCE = "a command is applied at most once, and never after a refusal"
+LINEARIZABLE = "responses are linearizable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class Checks:
         if ready.entries[0].index <= known_commit and ready.snapshot is None:
             raise Violation(
                 COMMITTED_KEPT,
-                f"node {member.node_id} writes entry {ready.entries[0].index} anew, which it knew as committed",
+                f"node {member.node_id} overwrites entry {ready.entries[0].index}, which it knew was committed",
             )
         previous_term = log.term_at(ready.entries[0].index - 1)
         for entry in ready.entries:
@@ -154,7 +154,7 @@ class Checks:
         if not is_synced:
             raise Violation(
                 PERSIST_FIRST,
-                f"node {member.node_id} sends {message}; synced are {hard_state} and entry {disk.last_index}",
+                f"node {member.node_id} sends {message}; it has synced {hard_state} and entry {disk.last_index}",
             )
 
     def applied(self, member: RaftMember, entry: Entry) -> None:
@@ -197,10 +197,10 @@ class Checks:
         if command_id in self._refused:
             raise Violation(AT_MOST_ONCE, f"command {command_id} was refused and is acknowledged")
         if self._commands.get(command_id) != index:
-            raise Violation(ACKNOWLEDGED_KEPT, f"command {command_id} is acknowledged, and isn't entry {index}")
+            raise Violation(ACKNOWLEDGED_KEPT, f"command {command_id} is acknowledged, but isn't entry {index}")
         if index <= asked_at:
             raise Violation(
-                LINEARIZABLE, f"command {command_id} came after {asked_at} was complete, and is entry {index}"
+                LINEARIZABLE, f"command {command_id} came after {asked_at} was complete, but is entry {index}"
             )
         self.acknowledged[command_id] = index
         self._completed_index = max(self._completed_index, index)
@@ -208,14 +208,14 @@ class Checks:
     def command_refused(self, command_id: str) -> None:
         """A command was definitely refused."""
         if command_id in self._commands:
-            raise Violation(AT_MOST_ONCE, f"command {command_id} is applied, and is refused")
+            raise Violation(AT_MOST_ONCE, f"command {command_id} is both applied and refused")
         self._refused.add(command_id)
 
     def read_answered(self, key: str, value: str | None, index: int, asked_at: int) -> None:
         """A read must see every operation that finished before it began."""
         if index < asked_at:
             raise Violation(
-                LINEARIZABLE, f"a read of {key} began after {asked_at} was complete, and is answered as of {index}"
+                LINEARIZABLE, f"a read of {key} began after {asked_at} was complete, but is answered as of {index}"
             )
         history = self._history.get(key, [])
         place = bisect_right(history, index, key=lambda written: written[0])
@@ -257,8 +257,8 @@ class Checks:
         if known.entry != entry or (not is_first and known.previous_term != previous_term):
             raise Violation(
                 LOG_MATCHING,
-                f"node {member.node_id} has {entry} behind term {previous_term},"
-                f" another has {known.entry} behind term {known.previous_term}",
+                f"node {member.node_id} has {entry} after term {previous_term},"
+                f" another has {known.entry} after term {known.previous_term}",
             )
 
     def _check_vote(self, voter: int, term: int, candidate: int) -> None:
@@ -324,7 +324,7 @@ class Checks:
         if core.log.last_index < core.commit:
             raise Violation(
                 STATE_MACHINE_SAFETY,
-                f"node {member.node_id} commits up to {core.commit}, and has {core.log.last_index} entries",
+                f"node {member.node_id} commits up to {core.commit}, but has {core.log.last_index} entries",
             )
 
     def _check_counted(self, member: RaftMember) -> None:
@@ -355,7 +355,7 @@ class Checks:
 
     def _note_committed(self, member: RaftMember, entry: Entry) -> None:
         if entry.index != len(self.committed) + 1:
-            raise Violation(STATE_MACHINE_SAFETY, f"entry {entry.index} is committed before those in front of it")
+            raise Violation(STATE_MACHINE_SAFETY, f"entry {entry.index} is committed before earlier entries")
         self.committed[entry.index] = Committed(entry, member.core.term)
         self.on_committed(entry)
         self._statistics.committed += 1
@@ -399,4 +399,4 @@ class Checks:
 
     def _check_image(self, node_id: int, index: int, image: Image) -> None:
         if image.dump() != self.image_at(index).dump():
-            raise Violation(SNAPSHOT_FACTS, f"node {node_id} has an image at {index} that its entries don't make")
+            raise Violation(SNAPSHOT_FACTS, f"node {node_id} has an image at {index} that doesn't match its entries")

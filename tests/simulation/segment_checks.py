@@ -19,14 +19,14 @@ from walrusmq.segments.facts import OpenSegment, SealedSegment
 if TYPE_CHECKING:
     from simulation.segment_store import SegmentFile, SimulatedPartition
 
-ONE_LEADER = "one node at a time takes records of a partition"
+ONE_LEADER = "only one node at a time accepts records for a partition"
 SEAL = "nothing is written past a seal"
 SEALED_COUNTS = "the counts of a sealed segment never change"
-LEASE = "a node that was given up takes no records"
+LEASE = "a node that was declared dead accepts no records"
 EPOCHS = "a leader epoch belongs to one leader"
-HAND_OVER = "what waits is handed over in its order"
-READ_ONCE = "each record is read once, in its order"
-ACKNOWLEDGED_READ = "what is acknowledged is read at its offset"
+HAND_OVER = "waiting batches are handed over in order"
+READ_ONCE = "each record is read once and in order"
+ACKNOWLEDGED_READ = "each record is read at its acknowledged offset"
 
 FileOf = Callable[[int, int, int], "SegmentFile"]
 """By node, partition and segment."""
@@ -91,7 +91,7 @@ class SegmentChecks:
         self._hold(
             written == sealed.end_offset - sealed.first_offset,
             SEAL,
-            f"segment {sealed.id} of partition {index} is sealed at {sealed.end_offset}, and has {written} records"
+            f"segment {sealed.id} of partition {index} is sealed at {sealed.end_offset}, but has {written} records"
             f" from {sealed.first_offset} on",
         )
 
@@ -105,7 +105,7 @@ class SegmentChecks:
                 known = self._sealed.get((index, segment.id))
                 offsets = segment.first_offset, segment.end_offset
                 if known is None or (known.first_offset, known.end_offset) != offsets:
-                    self._hold(False, SEALED_COUNTS, f"node {node_id} knows {segment}, recorded was {known}")
+                    self._hold(False, SEALED_COUNTS, f"node {node_id} has {segment}, but {known} was recorded")
             self._checked[node_id, index] = sealed
 
     def settled(self, node_id: int, partitions: Iterable[SimulatedPartition]) -> None:
@@ -118,7 +118,7 @@ class SegmentChecks:
                 self._hold(
                     (facts.id, node_id) == (present.id, present.leader),
                     ONE_LEADER,
-                    f"node {node_id} takes records for segment {facts.id} of partition {partition.index}, and node"
+                    f"node {node_id} accepts records for segment {facts.id} of partition {partition.index}, but node"
                     f" {present.leader} leads segment {present.id}",
                 )
 
@@ -157,6 +157,6 @@ class SegmentChecks:
             self._hold(
                 places.get(record) == offset,
                 ACKNOWLEDGED_READ,
-                f"{record} was acknowledged at {offset}, and read at {places.get(record)}",
+                f"{record} was acknowledged at {offset}, but read at {places.get(record)}",
             )
         self.raise_found()

@@ -195,10 +195,10 @@ class Consumer:
                 raise Violation(
                     READ_ONCE,
                     f"offset {header.base_offset} of partition {self._connection.index} holds {number} of {producer};"
-                    f" expected was offset {self.next_offset}, and {last} was the last",
+                    f" expected offset {self.next_offset}, and the previous record was {last}",
                 )
             self._last[producer] = number
             self.places[self._connection.index, producer, number] = self.next_offset
             self.next_offset += 1
         if next_offset != self.next_offset:
-            raise Violation(READ_ONCE, f"offset {self.next_offset} is passed over: {next_offset} is said to be next")
+            raise Violation(READ_ONCE, f"offset {self.next_offset} is skipped: the next is given as {next_offset}")

@@ -22,9 +22,9 @@ from simulation.world import CONVERGENCE_US, SESSIONS_BEGIN, Build, World
 
 from walrusmq.segments import append_queue
 
-ROLLS_OVER = "once all is calm every full segment rolls over"
-READ_TO_END = "once all is calm every reader gets to the end"
-ALL_ACKNOWLEDGED = "once all is calm every record is acknowledged"
+ROLLS_OVER = "once the faults end, every full segment rolls over"
+READ_TO_END = "once the faults end, every consumer reaches the end"
+ALL_ACKNOWLEDGED = "once the faults end, every record is acknowledged"
 
 FOUNDERS = (3, 3, 4, 5)
 MAX_ENTRIES = (6, 12, 12, 400)

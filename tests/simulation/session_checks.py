@@ -10,9 +10,9 @@ from simulation.violations import Violation
 
 from walrusmq.consensus.entry import KIND_COMMAND, Entry
 
-SESSION_SAFETY = "no session of a node outlives what the controllers believe"
-HEARTBEAT_ROUND = "a heartbeat is answered after a round that began after it came"
-ONE_ELECTION = "one election expires no session"
+SESSION_SAFETY = "a node's session expires before it is declared dead"
+HEARTBEAT_ROUND = "a controller reconfirms its leadership before it answers a heartbeat"
+ONE_ELECTION = "sessions survive a single election"
 
 
 class SessionChecks:
@@ -48,5 +48,5 @@ class SessionChecks:
         if (member.node_id, incarnation) in self.ended and member.is_valid():
             raise Violation(
                 SESSION_SAFETY,
-                f"node {member.node_id} takes its incarnation {incarnation} for live, which was given up",
+                f"node {member.node_id} believes that incarnation {incarnation} is live, but it was declared dead",
             )

@@ -37,20 +37,20 @@ FAULTS = (
     Fault("leader without followers", Build(core=core_with(faulty.LeadsAllAlone)), world.STEPS_DOWN, 10),
     Fault("older term counted", Build(core=core_with(faulty.CountsOlderTerms)), checks.COMMIT_RULE, 50, 8),
     Fault("learner counted", Build(core=core_with(faulty.CountsLearners)), checks.COMMIT_MAJORITY, 20),
-    Fault("commit beyond the match", Build(core=faulty.CommitsBeyondTheMatch), checks.STATE_MACHINE_SAFETY, 20),
+    Fault("commit past the match index", Build(core=faulty.CommitsBeyondTheMatch), checks.STATE_MACHINE_SAFETY, 20),
     Fault("acknowledged before sync", Build(core=faulty.AcknowledgesBeforeSync), checks.PERSIST_FIRST, 3),
     Fault("heartbeats wait for syncs", Build(core=faulty.HeartbeatsWaitForSyncs), world.STEADY_DISKS, 10),
-    Fault("read without a round", Build(core=faulty.ReadsWithoutARound), checks.LINEARIZABLE, 50, 3),
-    Fault("two changes at once", Build(core=core_with(faulty.SeveralChangesAtOnce)), checks.ONE_CHANGE, 20),
-    Fault("change too early", Build(core=core_with(faulty.ChangesBeforeItsOwnEntry)), checks.ONE_CHANGE, 50, 8),
+    Fault("read without a quorum check", Build(core=faulty.ReadsWithoutARound), checks.LINEARIZABLE, 50, 3),
+    Fault("two membership changes at once", Build(core=core_with(faulty.SeveralChangesAtOnce)), checks.ONE_CHANGE, 20),
+    Fault("early membership change", Build(core=core_with(faulty.ChangesBeforeItsOwnEntry)), checks.ONE_CHANGE, 50, 8),
     Fault("snapshot without its term", Build(member=faulty.SnapshotsWithoutTerm), checks.SNAPSHOT_FACTS, 3),
-    Fault("snapshot of another term", Build(member=faulty.SnapshotsOfThePresentTerm), checks.SNAPSHOT_FACTS, 80, 22),
-    Fault("snapshot of later entries", Build(member=faulty.SnapshotsOfLaterEntries), checks.SNAPSHOT_FACTS, 20, 4),
+    Fault("snapshot with a wrong term", Build(member=faulty.SnapshotsOfThePresentTerm), checks.SNAPSHOT_FACTS, 80, 22),
+    Fault("snapshot with a wrong index", Build(member=faulty.SnapshotsOfLaterEntries), checks.SNAPSHOT_FACTS, 20, 4),
     Fault("snapshot not synced", Build(core=faulty.CountsSnapshotsBeforeTheirSync), checks.PERSIST_FIRST, 40, 9),
-    Fault("log cut too far", Build(core=faulty.CutsWhatIsTheSame), checks.COMMITTED_KEPT, 20),
-    Fault("heartbeat without a round", Build(sessions=faulty.AnswersHeartbeatsAtOnce), HEARTBEAT_ROUND, 3),
+    Fault("log truncated too far", Build(core=faulty.CutsWhatIsTheSame), checks.COMMITTED_KEPT, 20),
+    Fault("heartbeat without a quorum check", Build(sessions=faulty.AnswersHeartbeatsAtOnce), HEARTBEAT_ROUND, 3),
     Fault("impatient controller", Build(sessions=faulty.ImpatientController), SESSION_SAFETY, 20),
-    Fault("new controller without grace", Build(sessions=faulty.ControllerWithoutGrace), SESSION_SAFETY, 20),
+    Fault("new controller without a grace period", Build(sessions=faulty.ControllerWithoutGrace), SESSION_SAFETY, 20),
 )
 
 
@@ -62,7 +62,7 @@ def passes_without_faults(seed: int) -> bool:
 @pytest.mark.parametrize("fault", FAULTS, ids=[fault.name for fault in FAULTS])
 def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> None:
     failure = first_caught(sorted(range(fault.within_seeds), key=lambda seed: seed != fault.likely_seed), fault.build)
-    assert failure is not None, f"{fault.name} went unseen in {fault.within_seeds} seeds"
+    assert failure is not None, f"{fault.name} wasn't caught in {fault.within_seeds} seeds"
     assert failure.check == fault.check, failure
     # the same seed passes without the fault, so the fault caused the failure
     assert passes_without_faults(failure.seed)

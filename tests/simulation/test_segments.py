@@ -29,12 +29,12 @@ class Fault(NamedTuple):
 
 FAULTS = (
     Fault(
-        "counted before stopping",
+        "records counted before writes stop",
         SegmentBuild(segments=member_with(store_with(faulty.CountsBeforeStopping))),
         checks.SEAL,
         5,
     ),
-    Fault("lease without an end", SegmentBuild(segments=faulty.LeaseWithoutEnd), checks.LEASE, 10),
+    Fault("lease that never expires", SegmentBuild(segments=faulty.LeaseWithoutEnd), checks.LEASE, 10),
     Fault("old leader not fenced", SegmentBuild(segments=member_with(faulty.StaysOpen)), checks.ONE_LEADER, 3),
     Fault(
         "hand-over out of order",
@@ -42,7 +42,7 @@ FAULTS = (
         checks.HAND_OVER,
         5,
     ),
-    Fault("epoch that doesn't rise", SegmentBuild(member=faulty.MemberWithSameEpoch), checks.EPOCHS, 3),
+    Fault("epoch not incremented", SegmentBuild(member=faulty.MemberWithSameEpoch), checks.EPOCHS, 3),
     Fault(
         "producer state left behind", SegmentBuild(segments=member_with(faulty.ForgetsProducers)), checks.READ_ONCE, 10
     ),
@@ -67,7 +67,7 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 @pytest.mark.parametrize("fault", FAULTS, ids=[fault.name for fault in FAULTS])
 def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> None:
     failure = first_caught(range(fault.within_seeds), fault.build, SegmentWorld)
-    assert failure is not None, f"{fault.name} went unseen in {fault.within_seeds} seeds"
+    assert failure is not None, f"{fault.name} wasn't caught in {fault.within_seeds} seeds"
     assert failure.check == fault.check, failure
     assert not run_seed(failure.seed, world=SegmentWorld).failures
 

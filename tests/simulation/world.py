@@ -32,12 +32,12 @@ from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import HardState, Role
 
-LIVENESS = "once all is calm a leader is elected and commands go through"
-CONVERGENCE = "once all is calm every member gets to the same state"
-SESSIONS_BEGIN = "once all is calm every member is live"
-STEADY_LEADER = "a node that comes back disturbs no leader"
-STEADY_DISKS = "a leader stays while disks stand still"
-STEPS_DOWN = "a leader that reaches no majority steps down"
+LIVENESS = "once the faults end, a leader is elected and commands go through"
+CONVERGENCE = "once the faults end, every member reaches the same state"
+SESSIONS_BEGIN = "once the faults end, every member is live"
+STEADY_LEADER = "a returning node doesn't disrupt the leader"
+STEADY_DISKS = "the leader and all sessions survive stalled disks"
+STEPS_DOWN = "a leader that can't reach a majority steps down"
 
 ELECTION_US = 1_200 * US_PER_MS
 """The maximum election timeout."""
@@ -206,11 +206,11 @@ class World:
         if leader.core.role is not Role.LEADER or leader.core.term != term:
             raise Violation(
                 STEADY_DISKS,
-                f"node {leader.node_id} led in term {term}, the disks of {sorted(held)} stood still;"
+                f"node {leader.node_id} led in term {term}, the disks of {sorted(held)} stalled;"
                 f" now it is {leader.core.role.value} in term {leader.core.term}",
             )
         if [member.lapses for member in sessions] != lapses:
-            raise Violation(STEADY_DISKS, "a session has run out meanwhile")
+            raise Violation(STEADY_DISKS, "a session expired while the disks were stalled")
 
     def _cut_off_the_leader(self) -> None:
         """Cut off the leader. It must step down, and the others must continue."""
@@ -229,7 +229,7 @@ class World:
             raise Violation(STEPS_DOWN, f"node {leader.node_id} still leads in term {leader.core.term}, all alone")
         self._settle()
         if self._expect_leader().core.term == term + 1 and [member.lapses for member in others] != lapses:
-            raise Violation(ONE_ELECTION, f"a session has run out in the election of term {term + 1}")
+            raise Violation(ONE_ELECTION, f"a session expired during the election for term {term + 1}")
         self.network.heal()
         self.trace.note("world", f"node {leader.node_id} is back")
 
@@ -307,7 +307,7 @@ class World:
     def _expect_leader(self) -> RaftMember:
         leader = self._leader()
         if leader is None:
-            raise Violation(LIVENESS, "the group has lost its leader though all is calm")
+            raise Violation(LIVENESS, "the group lost its leader after the faults ended")
         return leader
 
     def _members_of(self, leader: RaftMember) -> list[RaftMember]:
@@ -324,7 +324,7 @@ class World:
         until_us = self.events.now_us + at_most_us
         while not condition():
             if self.events.now_us >= until_us:
-                raise Violation(check, f"not after {at_most_us / US_PER_S} s: {self._describe()}")
+                raise Violation(check, f"still false after {at_most_us / US_PER_S} s: {self._describe()}")
             self._run_for(STEP_US)
 
     def _describe(self) -> str:
