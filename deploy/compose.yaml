@@ -3,7 +3,7 @@ version: "3.7" # only docker-compose 1 needs this
 
 x-node: &node
   image: walrusmq
-  networks: {default: {aliases: [any-node]}} # leads to a node that is running
+  networks: {default: {aliases: [any-node]}} # resolves to any running node
   build: ..
   restart: unless-stopped
   stop_grace_period: 10s

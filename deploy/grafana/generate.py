@@ -131,7 +131,7 @@ def cluster() -> str:
             ),
             graph(
                 "Produce latency, 99th percentile",
-                "The Node board shows where the time goes.",
+                "The Node dashboard shows where the time goes.",
                 by_node(quantile(0.99, "walrus_request_duration_seconds", ALL, PRODUCE, by="instance")),
                 "s",
             ),
@@ -180,7 +180,7 @@ def topics() -> str:
         "Topics and segments",
         [NODES_JOB, CLUSTER_JOB, chosen],
         [
-            number("Topics", "Without the internal one.", f"count({partitions})"),
+            number("Topics", "Not counting the internal topic.", f"count({partitions})"),
             number("Partitions", "Each has one open segment.", f"sum({partitions})"),
             number("Segments", "Open and sealed.", total("walrus_topic_segments", CLUSTER, TOPIC)),
             number(
@@ -267,7 +267,7 @@ def clients() -> str:
             number("Requests per second", "Of all clients.", rate("walrus_requests_total", ALL)),
         ],
         [
-            graph("Lag in time", "A straight rise means that the group has stopped.", {IN_TOPIC: top(lag)}, "s"),
+            graph("Lag in time", "A steady rise means that the group has stopped.", {IN_TOPIC: top(lag)}, "s"),
             graph(
                 "Lag in records",
                 "Records after the committed offsets.",
@@ -290,7 +290,7 @@ def clients() -> str:
             ).decimals(0),
             graph(
                 "Rebalances per minute",
-                "Steady rebalances mean that members crash, or exceed max.poll.interval.ms.",
+                "Constant rebalances mean that members crash, or exceed max.poll.interval.ms.",
                 {"{{consumergroup}}": top(per_minute("walrus_consumergroup_generation", GROUP, by="consumergroup"))},
             ),
         ],
@@ -303,7 +303,7 @@ def clients() -> str:
             ),
             graph(
                 "Errors and redirects per second",
-                "A redirect (NOT_LEADER_OR_FOLLOWER) is normal: it tells a client of a rollover.",
+                "A redirect (NOT_LEADER_OR_FOLLOWER) is normal: it tells a client about a rollover.",
                 {
                     "redirects": rate("walrus_request_errors_total", ALL, f"error={REDIRECT}"),
                     "{{error}}": rate("walrus_request_errors_total", ALL, f"error!={REDIRECT}", by="error"),
@@ -311,7 +311,7 @@ def clients() -> str:
             ).no_value("None"),
             stack(
                 "Connections by node",
-                "A steady rise is a client that leaks them.",
+                "A steady rise means that a client is leaking connections.",
                 by_node(of("walrus_connections", ALL)),
             ),
         ],
@@ -396,7 +396,7 @@ def node() -> str:
         [
             graph(
                 "Disk space",
-                "If free space shrinks and segments don't grow, something else fills the disk.",
+                "If free space shrinks and segments don't grow, something else is filling the disk.",
                 {"free": of("walrus_disk_free_bytes", ONE), "segments": total("walrus_held_bytes", ONE)},
                 "decbytes",
             ),

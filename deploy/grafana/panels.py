@@ -1,4 +1,4 @@
-"""How the dashboards look: four kinds of panel, and a board that lays them out in rows."""
+"""How the dashboards look: four kinds of panel, and a dashboard that lays them out in rows."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def number(
     bad_from: float | None = None,
     states: States | None = None,
 ) -> Panel:
-    """The present value. With ``bad_from`` it is green or red."""
+    """The current value. With ``bad_from`` it is green or red."""
     panel = _panel(stat.Panel(), title, meaning, {title: query}, is_instant=True).height(3).unit(unit)
     panel.graph_mode(styles.BigValueGraphMode.NONE).reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
     return panel.thresholds(_thresholds("text", bad_from)).mappings(_mappings(states))
@@ -73,7 +73,7 @@ def timeline(title: str, meaning: str, queries: Queries, states: States, height:
 
 
 def bars(title: str, meaning: str, queries: Queries, unit: str = "short") -> Panel:
-    """A bar with the present value of each series."""
+    """A bar with the current value of each series."""
     panel = _panel(bargauge.Panel(), title, meaning, queries, is_instant=True).height(7).unit(unit).min(0)
     panel.orientation(styles.VizOrientation.HORIZONTAL).display_mode(styles.BarGaugeDisplayMode.BASIC)
     return panel.reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"])).thresholds(_thresholds("blue", None))
@@ -103,7 +103,7 @@ def board(name: str, title: str, variables: Sequence[dashboard.QueryVariable], *
         for panel in row:
             built.with_panel(panel.id(next(ids)).span(GRID_COLUMNS // len(row)))
     content = json.loads(JSONEncoder().encode(built.build()))
-    del content["links"][0]["placement"]  # the SDK's default hides the links to the other boards in a menu
+    del content["links"][0]["placement"]  # the SDK's default hides the links to the other dashboards in a menu
     # One line per panel keeps the files short, and a diff shows which panels changed.
     panels = ",\n    ".join(json.dumps(panel) for panel in content.pop("panels"))
     return json.dumps(content, indent=2).removesuffix("\n}") + f',\n  "panels": [\n    {panels}\n  ]\n}}\n'

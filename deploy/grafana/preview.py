@@ -1,7 +1,7 @@
 """Pictures of the dashboards without Grafana: ``PYTHONPATH=tests python deploy/grafana/preview.py``.
 
 This runs a busy cluster for ten minutes, in which a consumer group stops and comes back. Then Chromium draws each
-board from its JSON and Prometheus' answers, into ``docs/pictures/``.
+dashboard from its JSON and Prometheus' answers, into ``docs/pictures/``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-# Clients bootstrap from walrusmq:9092, which leads to any pod that is ready.
+# Clients bootstrap from walrusmq:9092, which routes to any pod that is ready.
 apiVersion: v1
 kind: Service
 metadata:

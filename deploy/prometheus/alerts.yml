@@ -1,4 +1,4 @@
-# Alerts for what needs a person. Each says what to do. alerts_test.yml has a case for each: `promtool test rules alerts_test.yml`.
+# Alerts for problems that need a person. Each says what to do. alerts_test.yml has a case for each: `promtool test rules alerts_test.yml`.
 groups:
   - name: walrusmq
     rules:
@@ -8,14 +8,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} doesn't answer."
-          description: "Start the node again. Partitions that it leads can't be written until it is back. Nothing acknowledged is lost."
+          description: "Restart the node. Partitions that it leads can't be written until it is back. Nothing acknowledged is lost."
 
       - alert: WalrusNodeNotReady
         expr: walrus_ready == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} runs, but serves no clients."
+          summary: "{{ $labels.instance }} is running, but isn't serving clients."
           description: "http://{{ $labels.instance }}/readyz says why."
 
       - alert: WalrusNoController
@@ -32,14 +32,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} segments of {{ $labels.topic }} can't be read."
-          description: "All nodes that hold them are down. Start those nodes again."
+          description: "All nodes that hold them are down. Restart those nodes."
 
       - alert: WalrusDiskRefusesWrites
         expr: increase(walrus_failed_writes_total[5m]) + increase(walrus_failed_fsyncs_total[5m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} refuses writes."
-          description: "Look at the node's log and at the kernel's. If the disk is full, make room: writes go on by themselves."
+          description: "Look at the node's log and at the kernel's. If the disk is full, make room: writes resume by themselves."
 
       # With less than 64 MB, a node takes no new segments.
       - alert: WalrusDiskFull
@@ -47,7 +47,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
-          description: "Make room, and writes resume by themselves. The Node board shows whether segments or other files filled it."
+          description: "Make room, and writes resume by themselves. The Node dashboard shows whether segments or other files filled it."
 
       - alert: WalrusDiskAlmostFull
         expr: walrus_disk_free_bytes / walrus_disk_size_bytes < 0.1
@@ -57,13 +57,13 @@ groups:
           summary: "The disk of {{ $labels.instance }} has only {{ humanizePercentage $value }} left."
           description: "Lower retention.ms or retention.bytes of large topics, or add a node: new segments go there too."
 
-      # An early sign for the boards. Don't page anybody for it.
+      # An early sign for the dashboards. Don't page anybody for it.
       - alert: WalrusConsumerGroupFallingBehind
         expr: walrus_consumergroup_lag_seconds > 30
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}."
-          description: "If it doesn't catch up, check its members on the board Clients and groups."
+          description: "If it doesn't catch up, check its members on the 'Clients and groups' dashboard."
 
       - alert: WalrusConsumerGroupBehind
         expr: walrus_consumergroup_lag_seconds > 300
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}."
-          description: "See whether its consumers run (`walrusmq groups describe {{ $labels.consumergroup }}`). If they do, add more of them."
+          description: "Check that its consumers are running (`walrusmq groups describe {{ $labels.consumergroup }}`). If they are, add more."
 
       - alert: WalrusClusterMetricsMissing
         expr: up{job="walrusmq-cluster"} == 0
@@ -79,12 +79,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} doesn't serve /metrics/kafka, so the alerts for lag and segments can't fire."
-          description: "Scrape a live node, or a name that leads to any of them."
+          description: "Scrape a live node, or a DNS name that resolves to any live node."
 
       - alert: WalrusNodeOverloaded
         expr: walrus_event_loop_lag_max_seconds > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} answers late: up to {{ humanizeDuration $value }}."
-          description: "The node needs more CPU than it gets. Add a node, or stop what else runs on the machine."
+          summary: "{{ $labels.instance }} is responding slowly, with delays of up to {{ humanizeDuration $value }}."
+          description: "The node needs more CPU than it gets. Add a node, or stop other work on the machine."

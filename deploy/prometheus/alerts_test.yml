@@ -51,7 +51,7 @@ tests:
           - exp_labels: {severity: warning, consumergroup: search, topic: orders}
             exp_annotations:
               summary: "search is 10m 0s behind in orders."
-              description: "See whether its consumers run (`walrusmq groups describe search`). If they do, add more of them."
+              description: "Check that its consumers are running (`walrusmq groups describe search`). If they are, add more."
 
   # A restart wakes nobody.
   - interval: 15s

@@ -7,11 +7,11 @@ global:
 rule_files: ["alerts.yml", "recording.yml"]
 
 scrape_configs:
-  # Each node tells of itself: list all of them.
+  # Each node reports on itself: list all of them.
   - job_name: walrusmq
     static_configs:
       - targets: ["127.0.0.1:9094"]
-  # Any node tells of the whole cluster, under kafka_exporter's names: list one.
+  # Any node reports on the whole cluster, under kafka_exporter's names: list one.
   - job_name: walrusmq-cluster
     metrics_path: /metrics/kafka
     static_configs:

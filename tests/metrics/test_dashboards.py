@@ -1,4 +1,4 @@
-"""A real Prometheus scrapes a busy cluster, and has data for every panel: ours, and those of popular Kafka boards."""
+"""A real Prometheus scrapes a busy cluster, and has data for every panel of our dashboards and popular Kafka ones."""
 
 from __future__ import annotations
 

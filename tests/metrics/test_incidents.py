@@ -1,4 +1,4 @@
-"""Three incidents, with the shipped rules and intervals. Page, board, alert and log each name the cause in a minute.
+"""Three incidents, with the shipped rules and intervals. Page, dashboard, alert and log name the cause in a minute.
 
 ``pytest -m soak -n 0 -s tests/metrics/test_incidents.py`` prints how long each took.
 """

@@ -49,7 +49,7 @@ class Prometheus:
             time.sleep(0.25)
 
     def variables(self, board: Any) -> dict[str, str]:
-        """The values that a board's variables have when it opens. Each must offer some."""
+        """The values that a dashboard's variables have when it opens. Each must offer some."""
         values = {"__rate_interval": f"{4 * SHIPPED_INTERVAL_S}s", "__range": "30m"}
         for variable in board["templating"]["list"]:
             if variable["type"] == "query":
