@@ -1,6 +1,6 @@
 """Compare Python clients on the same work: ``python -m benchmarks.clients``.
 
-For each client, the table has records per second and the CPU time of a record in this process.
+For each client, the table has records per second and the CPU time per record in this process.
 The CPU time counts all threads of the client. It is the better figure on a machine that does other work too.
 """
 

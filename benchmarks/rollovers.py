@@ -32,7 +32,7 @@ FIRST_ROLLOVERS = 10
 """Warm-up rollovers, during which clients connect to each node and the JVM compiles."""
 RATE_PER_S = 1000
 SEGMENT_ENTRIES = 150
-"""A segment is sealed at once when it has twice as many."""
+"""A segment is sealed immediately when it reaches twice this many entries."""
 NO_ROLLOVERS = 1_000_000_000
 VOLUME_BYTES = 500_000_000
 TURNS = 4

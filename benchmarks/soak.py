@@ -32,7 +32,7 @@ class Gauge(NamedTuple):
     metric: str
     unit: float
     max_growth: float
-    """From the second third of the run to the last."""
+    """The growth allowed between the middle third of the run and the last third."""
 
     def thirds(self, samples: Samples) -> list[float]:
         """Its mean in each third of the run."""

@@ -1,4 +1,4 @@
-"""How long the event loop is busy at a time, on three nodes with 10,000 topics of which 100 roll over at once."""
+"""The longest event loop stalls, on three nodes with 10,000 topics, 100 of which roll over at once."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TOPICS_PER_REQUEST = 1000
 ROLLING = 100
 ROUNDS = 30
 SEGMENT_ENTRIES = 5
-"""A segment is sealed at once when it has twice as many."""
+"""A segment is sealed immediately when it reaches twice this many entries."""
 TIMED_NODE = (sys.executable, "-m", "benchmarks.timed_node")
 
 

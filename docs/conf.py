@@ -28,7 +28,7 @@ def copy_pictures(app):
 
 
 def include_examples(app, page, source):
-    """Show an example below each link to it that has a line of its own. Code hosts can't render the directive."""
+    """Include an example below each link to it that is alone on its line. Code hosts can't render the directive."""
     link = r"^\[.+\]\((\.\./examples/.+\.py)\)$"
     source[0] = re.sub(link, r"\g<0>\n\n```{literalinclude} \1\n:language: python\n```", source[0], flags=re.MULTILINE)
 

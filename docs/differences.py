@@ -1,7 +1,8 @@
-"""Hold compatibility.md to a comparison with Apache Kafka: ``python docs/differences.py OUTPUT``.
+"""Check compatibility.md against a comparison with Apache Kafka: ``python docs/differences.py OUTPUT``.
 
 OUTPUT is what a differential tester printed, a line for each difference: ``DIFF API versions | scenario: step | path |
-A: … | B: …``, B being ours. Those that no row of the page accounts for are printed, and make the status 1.
+A: … | B: …``, where B is WalrusMQ. Differences that no row of the page accounts for are printed, and the exit code is
+then 1.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pathlib import Path
 
 PAGE = Path(__file__).parent / "compatibility.md"
 
-#: By the first cell of a row of the page: the lines that it accounts for.
+#: The lines that each row of the page accounts for, keyed by the row's first cell.
 ACCOUNTED_FOR: dict[str, str] = {
     "`walrus.segment.entries`, `walrus.rotation`": r"configs\[walrus\.(segment\.entries|rotation)\] \| A: \"<absent>\"",
     "sources of settings, for brokers too": (
@@ -38,7 +39,7 @@ def unaccounted(lines: Iterable[str]) -> list[str]:
 
 
 def missing_rows(page: str) -> list[str]:
-    """The rows that are named here, but don't stand on the page."""
+    """The rows that are named here, but aren't on the page."""
     first_cells = {line.split(" | ")[0].removeprefix("| ") for line in page.splitlines() if line.startswith("| ")}
     return [row for row in ACCOUNTED_FOR if row not in first_cells]
 

@@ -1,4 +1,4 @@
-"""Draws the moving picture of the README: `python docs/draw_segments.py` writes pictures/segments.svg.
+"""Draws the README's animation: `python docs/draw_segments.py` writes pictures/segments.svg.
 
 Each row is a partition, as on the overview page. Its open segment fills up, is sealed, and moves to the left, while the
 next one opens on the next node. After three segments a row looks as before, and its animation begins again.
@@ -35,7 +35,7 @@ def place(slot: int) -> int:
 
 
 def animate(attribute: str, seconds: float, at: list[float], values: list[str]) -> str:
-    """An animation for ever, or nothing if the value stays."""
+    """A looping animation, or nothing if the value never changes."""
     if len(set(values)) == 1:
         return ""
     how = 'animateTransform type="translate"' if attribute == "transform" else "animate"

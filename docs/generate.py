@@ -1,6 +1,6 @@
-"""Write those parts of the pages that are facts of the code: ``python docs/generate.py`` (``--check`` only compares).
+"""Write the parts of the docs that come from the code: ``python docs/generate.py`` (``--check`` only compares).
 
-A generated part stands between ``<!-- generated: NAME -->`` and ``<!-- end -->``; the rest is written by hand.
+A generated part goes between ``<!-- generated: NAME -->`` and ``<!-- end -->``; the rest is written by hand.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def refused_settings() -> str:
 
 
 def names(of: Iterable[Setting | TopicConfig]) -> str:
-    """Names in one paragraph, by the alphabet."""
+    """Names in one paragraph, in alphabetical order."""
     return ", ".join(sorted(f"`{each.name}`" for each in of)) + "\n"
 
 
@@ -114,7 +114,7 @@ def rooms() -> str:
     depth: dict[str, int] = {}
 
     def height(room: str) -> int:
-        """How many rooms stand below it, one on top of the other."""
+        """The length of the longest chain of imports that starts at this package."""
         if room not in depth:
             depth[room] = 1 + max((height(other) for other in arrows.get(room, ())), default=0)
         return depth[room]
@@ -143,12 +143,12 @@ GENERATORS: dict[str, Callable[[], str]] = {
 
 
 def renewed(page: str) -> str:
-    """The page with each generated part as the code has it now. KeyError for a part that nothing generates."""
+    """The page with its generated parts brought up to date. Raises KeyError for a part without a generator."""
     return BLOCK.sub(lambda block: f"{block[1]}\n{GENERATORS[block[2]]()}\n{block[3]}", page)
 
 
 def stale(folder: Path = DOCS) -> dict[Path, str]:
-    """The pages that the code has outgrown, with their new text."""
+    """The pages that are out of date, with their new text."""
     pages = {path: path.read_text() for path in sorted(folder.glob("*.md"))}
     return {path: new for path, text in pages.items() if (new := renewed(text)) != text}
 
@@ -157,7 +157,7 @@ def main(arguments: Sequence[str]) -> int:
     pages = stale()
     for path, text in pages.items():
         if "--check" in arguments:
-            print(f"{path.name} is not what the code says: run python docs/generate.py", file=sys.stderr)
+            print(f"{path.name} is out of date: run python docs/generate.py", file=sys.stderr)
         else:
             path.write_text(text)
     return 1 if pages and "--check" in arguments else 0

@@ -60,7 +60,8 @@ class Codec(Generic[T]):
         """``decode(buffer, position=0) -> (message, end)``.
 
         ``buffer`` is bytes or a memoryview of bytes, and ends where the frame does. A value of a ``records`` field is a
-        memoryview of it; all else is copied. Raises MalformedMessage for invalid input, and never anything else.
+        memoryview of the buffer; everything else is copied. Raises MalformedMessage for invalid input, and never
+        anything else.
         """
         from walrusmq.protocol.decoder_compiler import compile_decoder
 

@@ -41,12 +41,12 @@ def compile_decoder(layout: StructAdapter, label: str) -> Decoder:
 
 
 def compile_stepped_decoder(layout: StructAdapter, label: str) -> SteppedDecoder:
-    """Make the same as a generator function, which yields after each element and returns ``(message, end)``."""
+    """Make the decoder as a generator function, which yields after each element and returns ``(message, end)``."""
     return _DecoderWriter(layout, label, in_steps=True).write()
 
 
 def long_length(buffer: Any, position: int, first: int, max_length: int) -> tuple[int, int]:
-    """Read a compact length (one more than the length) whose first byte, before ``position``, doesn't end it."""
+    """Read a compact length (the length plus one) of several bytes. ``position`` is just after the first byte."""
     second = buffer[position]
     if second < 0x80:
         return first & 0x7F | second << 7, position + 1
@@ -283,7 +283,7 @@ class _DecoderWriter:
                 source.line("yield")
 
     def _check_count(self, construct: Array) -> None:
-        # Kafka too refuses a count above the bytes left, even if elements should take no bytes at all. A compact count
+        # Like Kafka, refuse a count above the bytes left, even if the elements take no bytes. A compact count
         # of one byte needs no check: each element has at least its tagged fields, and they run out soon enough.
         least = least_bytes(construct.element)
         assert least or not construct.compact, f"{self._label()}: elements of no bytes"

@@ -1,8 +1,8 @@
 """Straight-line encoders: from a layout to the source of a function that writes a message.
 
 In the source ``o`` is a list of the bytes so far, ``n`` a length or count, ``s`` content about to be written, and
-``left`` how many elements may still be written in one go. For messages with more there is a second form of each
-encoder, a generator that yields after each element.
+``left`` how many elements may still be written in one go. For longer messages, each encoder has a second form: a
+generator that yields after each element.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def compile_encoder(layout: StructAdapter, label: str) -> Encoder:
 
 
 def compile_stepped_encoder(layout: StructAdapter, label: str) -> SteppedEncoder:
-    """Make the same as a generator function, which yields after each element."""
+    """Make the encoder as a generator function, which yields after each element."""
     return _EncoderWriter(layout, label, in_steps=True).write()
 
 

@@ -27,7 +27,7 @@ class UnencodableMessage(ValueError):
 
 
 class UnsupportedField(UnencodableMessage):
-    """A field that the version doesn't have, and that may not be dropped silently, holds a value."""
+    """A field is set, but this version doesn't have it, and it can't be dropped silently."""
 
 
 class ValueOutOfRange(UnencodableMessage):
@@ -233,7 +233,7 @@ class InvalidTxnState(KafkaError):
 
 
 class InvalidProducerIdMapping(KafkaError):
-    """The producer id isn't that of the transactional id."""
+    """The producer id doesn't belong to the transactional id."""
 
     code = ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
@@ -329,7 +329,7 @@ class UnknownTopicId(KafkaError):
 
 
 class InconsistentTopicId(KafkaError):
-    """The topic id isn't the one of that partition (KIP-516)."""
+    """The topic id doesn't match the partition's (KIP-516)."""
 
     code = ErrorCode.INCONSISTENT_TOPIC_ID
 
@@ -389,7 +389,7 @@ class IllegalGeneration(KafkaError):
 
 
 class InconsistentGroupProtocol(KafkaError):
-    """The member's protocols don't fit those of the group."""
+    """The member's protocols don't match the group's."""
 
     code = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 

@@ -112,7 +112,7 @@ def differences(expected: Any, actual: Any, path: str = "") -> Iterator[str]:
 
 
 def field_at(construct: Any, data: bytes, offset: int) -> str:
-    """The path of the field whose bytes include the one at ``offset`` of a message, or the one where it goes wrong."""
+    """The path of the field that contains the byte at ``offset``, or of the field where parsing fails."""
     return _field_at(construct, BytesIO(data), offset, "") or "the message as a whole"
 
 
@@ -134,7 +134,7 @@ def _can_skip(construct: Any, stream: BytesIO) -> bool:
 
 
 def _parts(construct: Any, stream: BytesIO) -> Iterator[tuple[str, Any]]:
-    """The parts of a construct with their names, as they follow in the stream."""
+    """The parts of a construct with their names, in stream order."""
     match construct:
         case StructAdapter():
             names = {field.name: _json_name(field) for field, _, _ in present_fields(construct)}

@@ -27,14 +27,14 @@ from walrusmq.protocol.primitives import (
 from walrusmq.protocol.schema import Field, is_declared, schema_of
 
 TAGGED_FIELDS = "(tagged fields)"
-"""The name of the last member of a flexible struct; not one that a field could have."""
+"""The name of the last member of a flexible struct. No field can have this name."""
 MIN_TAGGED_FIELD_BYTES = 2
 MAX_REQUEST_ELEMENTS = 1 << 17
 """The limit on array elements and tagged fields in a request.
 
 Each can be as small as two bytes on the wire, but costs about a microsecond and a hundred bytes of memory. Without a
-limit, a frame of 100 MiB could stop a node for a minute, and fill its memory. It is ten times what a client of 10,000
-partitions sends.
+limit, a frame of 100 MiB could stop a node for a minute, and fill its memory. The limit is ten times what a client of
+10,000 partitions sends.
 """
 
 
@@ -71,8 +71,8 @@ class TaggedField:
 class TaggedFields(Construct):  # type: ignore[misc]
     """The tagged fields that end each struct in a flexible version (KIP-482). Parses to the values by name.
 
-    Like Kafka's own reader this one takes tags in any order, and the last of two with the same tag; unlike it, it
-    refuses a value that isn't as long as its size says. Unknown tags are skipped.
+    Like Kafka's reader, this accepts tags in any order, and keeps the last value of a repeated tag. Unlike Kafka's, it
+    refuses a value that doesn't match its declared size. Unknown tags are skipped.
     """
 
     def __init__(self, fields: list[TaggedField]) -> None:
@@ -114,7 +114,7 @@ class TaggedFields(Construct):  # type: ignore[misc]
 
 
 class StructAdapter(Adapter):  # type: ignore[misc]
-    """Makes an object of a declared class from what its ``Struct`` parses, and takes one apart to build it."""
+    """Converts between an object of a declared class and the container that its ``Struct`` parses and builds."""
 
     def __init__(self, cls: type, subcon: Struct) -> None:
         super().__init__(subcon)

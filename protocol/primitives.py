@@ -1,8 +1,8 @@
-"""Kafka's primitive types as construct objects, and those that read and write them differently by version.
+"""Kafka's primitive types as construct objects, including those whose encoding depends on the version.
 
 A type with a length (strings, bytes, records, arrays) is declared in its plain form; ``resolved`` gives the form that a
 version writes: compact or not, nullable or not. Lengths are checked against what is left before anything is allocated.
-Malformed bytes raise ``MalformedMessage``, or one of construct's own errors where its classes read.
+Malformed bytes raise ``MalformedMessage``, or one of construct's own errors if one of its classes does the reading.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 ZERO_UUID = bytes(16)
 
 MAX_STRING_BYTES = 0x7FFF
-"""Kafka's limit for a string, which holds for compact ones too although their length could say more."""
+"""Kafka's limit for a string, which also applies to compact strings, although they could encode a greater length."""
 MAX_LENGTH = 0x7FFF_FFFF
 """Lengths and counts are 31 bits in every form."""
 MAX_ERROR_TEXT_BYTES = 1000
@@ -277,7 +277,7 @@ class Array(Prefixed):
         return form
 
     def _parse_content(self, length: int, stream: BytesIO, context: Any, path: str) -> list[Any]:
-        # Kafka too refuses a count above the bytes left, even if elements should take no bytes at all.
+        # Like Kafka, refuse a count above the bytes left, even if the elements take no bytes.
         spend(context, length, path)
         return [self.element._parse(stream, context, f"{path}[{index}]") for index in range(length)]
 
@@ -290,7 +290,7 @@ class Array(Prefixed):
 
 
 class OrNull(Subconstruct):  # type: ignore[misc]
-    """A struct that may be null: 1 before it, or -1 in its place as an int8; in a tagged field 1 or 0 as a uvarint."""
+    """A nullable struct. Its marker is an int8, 1 or -1 for null. In a tagged field it is a uvarint, 1 or 0."""
 
     def __init__(self, subcon: Any, *, is_tagged: bool) -> None:
         super().__init__(subcon)

@@ -19,7 +19,7 @@ REFUSALS = (CorruptMessage, InvalidRecord)
 
 
 def check_record_batches(_: str, vector: dict[str, Any]) -> Iterator[str]:
-    """Decode and encode again, or see that it is refused; yields what is wrong."""
+    """Round-trip a vector, or check that an invalid one is refused. Yields the mismatches."""
     data = bytes.fromhex(vector["batch"])
     documents = vector.get("batches") or [vector]
     if not vector["valid"] or documents[0]["magic"] != CURRENT_MAGIC:

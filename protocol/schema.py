@@ -49,8 +49,8 @@ class Field:
     """One field of a declaration.
 
     ``type`` is a construct object or a struct's class; ``nullable``, ``tagged`` and ``versions`` are ranges of
-    versions; ``flexible`` overrides the message's. A field that is ``ignorable`` is dropped in a version without it;
-    another one must then hold its default.
+    versions; ``flexible`` overrides the message's. In a version that lacks the field, an ``ignorable`` field is
+    dropped, and any other must hold its default.
     """
 
     __slots__ = (
@@ -112,10 +112,10 @@ class Field:
 def field(type: Any, versions: str, *, nullable: str = "none", tag: int | None = None, tagged: str | None = None,
           default: Any = MISSING, ignorable: bool = False, flexible: str | None = None,
           kafka_name: str | None = None) -> Any:  # fmt: skip
-    """Declare a field; ``tagged`` is ``versions`` where a tag is given and nothing else is said.
+    """Declare a field. If it has a tag, ``tagged`` defaults to ``versions``.
 
-    Without a default it is Kafka's: 0, false, "", an empty list, the zero UUID, a struct of defaults, even where null
-    is allowed; but null for records.
+    Without ``default``, Kafka's applies, even where null is allowed: 0, false, "", an empty list, the zero UUID, or a
+    struct of defaults. Only records default to null.
     """
     assert not isinstance(default, list), "arrays already default to a new empty list for each message"
     present = parse_versions(versions)
@@ -138,7 +138,7 @@ _FROZEN: dict[str, Any] = {
 
 
 class Schema:
-    """What a declaration says of a message (or a struct inside of one), found by ``schema_of`` its class."""
+    """The declaration of a message, or of a struct inside one. ``schema_of`` returns it for a class."""
 
     __slots__ = ("_default", "api_key", "cls", "fields", "flexible", "kind", "unstable", "versions")
 

@@ -2,7 +2,7 @@
 
 Each line of a message's file has ``kind``, ``version``, ``variant``, ``message`` and ``bytes`` (hex), and a ``prefix``
 where an int16 precedes them. The files of whole frames, of primitive types and of record batches have lines of their
-own kinds, which are known by their members.
+own kinds, which are recognised by their keys.
 """
 
 from __future__ import annotations

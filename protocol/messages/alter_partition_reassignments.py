@@ -1,6 +1,6 @@
 """AlterPartitionReassignments: move partitions to other nodes (KIP-455).
 
-A tagged field of our own asks for what Kafka has no request for: a rollover to whichever node is next.
+A tagged field of our own asks for a rollover to whichever node is next. Kafka has no request for that.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class FetchPartition:
 
 @struct
 class FetchTopic:
-    """The partitions to read of one topic, named by its id from version 13 on (KIP-516)."""
+    """The partitions to read from one topic, named by its id from version 13 on (KIP-516)."""
 
     topic: str = field(String, "0-12", ignorable=True)
     topic_id: bytes = field(Uuid, "13+", ignorable=True)
@@ -100,7 +100,7 @@ class AbortedTransaction:
 
 @struct
 class PartitionData:
-    """What was read of one partition; ``records`` may end in the middle of a batch only for old clients, never here."""
+    """What was read from one partition. ``records`` may end mid-batch only for old clients, never here."""
 
     partition_index: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

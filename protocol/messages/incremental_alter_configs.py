@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs: change single settings of topics and brokers (KIP-339)."""
+"""IncrementalAlterConfigs: change individual settings of topics and brokers (KIP-339)."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=16, kind="request", versions="0-5", flexible="3+")
 class ListGroupsRequest:
-    """Ask for groups in some states (KIP-518) and of some types (KIP-848); an empty filter passes all."""
+    """Ask for groups in some states (KIP-518) and of some types (KIP-848); an empty filter matches all."""
 
     states_filter: list[str] = field(Array(String), "4+")
     types_filter: list[str] = field(Array(String), "5+")

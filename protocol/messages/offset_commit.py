@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class OffsetCommitRequestPartition:
-    """The next offset to read of one partition; its leader epoch (KIP-320) and free text beside it."""
+    """The next offset to read in one partition, with its leader epoch (KIP-320) and free-form metadata."""
 
     partition_index: int = field(Int32, "0+")
     committed_offset: int = field(Int64, "0+")

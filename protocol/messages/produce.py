@@ -86,7 +86,7 @@ class NodeEndpoint:
 
 @message(api_key=0, kind="response", versions="3-13", flexible="9+")
 class ProduceResponse:
-    """The results for each partition; there is none for ``acks`` 0."""
+    """The results for each partition; no response is sent for ``acks`` 0."""
 
     responses: list[TopicProduceResponse] = field(Array(TopicProduceResponse), "0+")
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)

@@ -18,7 +18,7 @@ MAX_UNPACKED_BYTES = 32 * 1024 * 1024
 """The default limit for what one batch may unpack to. A thread needs twice as much for a moment."""
 
 MAX_GZIP_MEMBERS = 64
-"""Clients write a single member. Each costs a copy of everything after it."""
+"""Clients write a single member. Each member costs a copy of everything after it."""
 
 XERIAL_MAGIC = b"\x82SNAPPY\x00"
 XERIAL_HEADER = XERIAL_MAGIC + b"\x00\x00\x00\x01\x00\x00\x00\x01"

@@ -1,8 +1,8 @@
 """CRC-32C as record batches carry it, taken from the C extension of the package `crc32c`.
 
 `crc32c(data, value=0)` continues from `value` and takes any contiguous buffer. Where the processor has the instruction
-it runs at 10 to 30 GB/s. It keeps the GIL below 32 KiB, where giving it up costs more than the sum, and releases it
-from there on.
+it runs at 10 to 30 GB/s. It keeps the GIL below 32 KiB, where releasing it would cost more than the checksum, and
+releases it for larger buffers.
 """
 
 from __future__ import annotations

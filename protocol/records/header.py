@@ -50,7 +50,7 @@ MAX_RECORDS = 1_000_000
 MAX_RECORDS_PER_PACKED_BYTE = 8
 """No codec packs records more densely, since each has its own number. zstd fits 1.3 of the smallest into a byte."""
 MAX_REREAD_BYTES = 1 << 21
-"""After a change to the header of a larger batch, updating its checksum is cheaper than computing it again."""
+"""Above this size, updating a batch's checksum after a header change is cheaper than recomputing it."""
 
 _HEADER = Struct(">qiibIhiqqqhii")
 _CRC = Struct(">I")
@@ -59,8 +59,8 @@ _TIMESTAMP = Struct(">q")
 _unpack_header = _HEADER.unpack_from
 pack_header = _HEADER.pack
 pack_place = Struct(">qii").pack_into
-"""`pack_place(batch, 0, base_offset, batch_length, leader_epoch)` puts a whole, writable batch into its place; none
-of them is under the checksum."""
+"""`pack_place(batch, 0, base_offset, batch_length, leader_epoch)` sets these fields in a whole, writable batch.
+The checksum covers none of them."""
 _new_tuple = tuple.__new__  # three times as fast as BatchHeader._make, which rechecks the number of fields
 
 

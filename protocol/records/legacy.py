@@ -1,7 +1,7 @@
 """Produce errors for bytes that aren't exactly one batch of magic 2: old message sets, several batches, garbage.
 
-A message set of magic 0 or 1, and a batch of magic 2, begin alike: an int64 offset and an int32 size of all after it,
-and have their magic at byte 16. So one walk over sizes and magics tells them apart. Since Produce 3 (KIP-98) the data
+Message sets (magic 0 or 1) and batches (magic 2) begin the same way: an int64 offset, then the int32 size of the rest.
+Both have their magic at byte 16. So one walk over sizes and magics tells them apart. Since Produce 3 (KIP-98) the data
 of a partition is exactly one batch of magic 2; the codes are those of Kafka 4.4, the same in Produce 3 to 13.
 """
 

@@ -1,8 +1,8 @@
 """The records of a batch as bytes: unpacked, walked over and packed again, without an object for each.
 
 Objects take many times the bytes of their records, and a batch of 3 KB may unpack to millions of records or headers. So
-all that a broker does with its clients' records is done here. It is bounded by what a batch unpacks to, by its records
-and by its headers (`MAX_UNPACKED_BYTES`, `MAX_RECORDS`, `MAX_HEADERS`), whatever its header claims.
+all that a broker does with its clients' records is done here. The work is bounded by limits on a batch's unpacked size,
+records and headers (`MAX_UNPACKED_BYTES`, `MAX_RECORDS`, `MAX_HEADERS`), whatever its header claims.
 
 Offsets and timestamps in records are relative to the batch's header, so records can be moved between batches.
 """
@@ -162,7 +162,7 @@ def batch_keys(
 def first_since(
     records: bytes, header: BatchHeader, timestamp: int, start_offset: int, pause: Pause = no_pause
 ) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record as late as `timestamp` (ms), at or after `start_offset`.
+    """(timestamp, offset) of the first record from `start_offset` on with `timestamp` (ms) or later.
 
     Later records aren't read. Raises what `walk` does.
     """

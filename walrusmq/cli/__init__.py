@@ -156,7 +156,7 @@ def _run(words: list[str]) -> int:
         return shell_complete(commands, {}, PROGRAM, COMPLETION_VARIABLE, os.environ[COMPLETION_VARIABLE])
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # paths may have characters that the terminal can't show
-    # The start creates little garbage. Collecting it would make the start a tenth slower.
+    # Startup creates little garbage. Collecting it would make startup 10% slower.
     gc.disable()
     try:
         with commands.make_context(PROGRAM, words, color=colors_wanted()) as context:

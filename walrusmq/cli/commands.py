@@ -51,7 +51,7 @@ class Context(click.Context):
 
 
 class Option(click.Option):
-    """An option in a section of the help. ``--help`` leaves out a rare one, ``--help-all`` doesn't."""
+    """An option in a section of the help. Rarely used options appear only in ``--help-all``."""
 
     def __init__(self, *arguments: Any, section: str = OPTIONS, is_rare: bool = False, **more: Any) -> None:
         super().__init__(*arguments, **more)
@@ -219,7 +219,7 @@ async def _until_ctrl_c(work: Coroutine[Any, Any, int | None]) -> int | None:
 
 
 def _write_paragraphs(formatter: click.HelpFormatter, text: str | None) -> None:
-    """Write them without click's indentation."""
+    """Write paragraphs without click's indentation."""
     if text:
         formatter.write_paragraph()
         formatter.write_text(inspect.cleandoc(text))

@@ -149,7 +149,7 @@ class Partitions:
         self._online, self.offline = leaders.keys() - offline, offline
 
     async def assign(self, consumer: Consumer) -> None:
-        """Start reading those that are online. A leader that has just died is still listed, so keep checking."""
+        """Start reading the online partitions. A leader that has just died is still listed, so keep checking."""
         while new := self._online - consumer.assignment():
             async with _running(self._add(consumer, new)) as adding:
                 while new <= self._online and await _still_runs(adding):

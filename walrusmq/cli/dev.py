@@ -212,7 +212,7 @@ def _watch(
             if node.was_removed:
                 addresses.forget(node.node_id)
                 facts = [each for each in facts if each["node_id"] != node.node_id]
-                say(f"{end}; the others keep running")  # first: a script may stop us when the file changes
+                say(f"{end}; the others keep running")  # print first: a script may stop us when the file changes
                 _rewrite(ready_file, facts)
                 continue
             if ready_file is not None:

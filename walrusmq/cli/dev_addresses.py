@@ -56,7 +56,7 @@ class DevAddresses:
 
 
 def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, str]]:
-    """Addresses for one new node after the other: 9092, 9192, 9292 and so on, each with the two ports after it.
+    """Addresses for successive new nodes: 9092, 9192, 9292 and so on, each with the two ports after it.
 
     Ports in use are skipped, unless the user chose ``first_port``.
     """

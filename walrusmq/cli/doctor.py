@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from walrusmq.client.metadata import Node
 
 ENOUGH_FILES = 4096
-"""Each connection and each segment takes one or more."""
+"""Each connection and each segment needs at least one open file."""
 LEAST_FREE = 0.05
 """The minimum free space, as a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
-"""With more, timestamps and retention differ visibly from node to node."""
+"""With a larger difference, timestamps and retention differ visibly from node to node."""
 GIB = 1 << 30
 
 

@@ -19,7 +19,7 @@ _PLAIN = re.compile(r"[^\s\"=\\]+")
 
 
 class KeyValueFormatter(logging.Formatter):
-    """``time=… level=… logger=… message="…"``, then what ``extra`` gave, then the traceback of an exception."""
+    """``time=… level=… logger=… message="…"``, then the fields from ``extra``, then any traceback."""
 
     def format(self, record: logging.LogRecord) -> str:
         return " ".join(f"{name}={_quoted(str(value))}" for name, value in self.fields(record).items())
@@ -66,7 +66,7 @@ class TerminalFormatter(logging.Formatter):
 
 
 def log_to_stderr(level: str, log_format: str = "text") -> None:
-    """Log all messages of at least this level to standard error. Text is short on a terminal, and pairs elsewhere."""
+    """Log this level and above to standard error. Text lines are short on a terminal, and key=value pairs elsewhere."""
     handler = logging.StreamHandler(sys.stderr)
     text = TerminalFormatter() if sys.stderr.isatty() else KeyValueFormatter()
     handler.setFormatter(JsonFormatter() if log_format == "json" else text)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 VERSION = 0
-"""Our own fields are in every version, and all brokers know this one."""
+"""Our own fields are in every version, and all brokers support this version."""
 NOT_KNOWN = "-"
 UP = ("live", "draining")
 """The states of nodes that serve clients."""

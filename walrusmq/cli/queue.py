@@ -69,7 +69,7 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
 async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
     """Print the next entry of a topic.
 
-    All readers share a cursor, which brokers keep: each entry is printed once. The exit code is 1 if there is none. The
+    All readers share a cursor on the broker, so each entry is printed once. The exit code is 1 if no entry is left. The
     cursor is a consumer group, so `walrusmq groups reset` moves it.
     """
     from walrusmq.client import Admin, Consumer

@@ -39,7 +39,7 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
     """Start a topic's next segments on other nodes.
 
     This seals the open segment of each partition. The next one opens on the next node, or on the same one if the topic
-    has walrus.rotation=off, is compacted or internal. Clients notice nothing.
+    is compacted, is internal, or has walrus.rotation=off. Clients notice nothing.
     """
     from walrusmq.client.admin import Admin
 

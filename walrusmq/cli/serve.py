@@ -66,7 +66,7 @@ async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
             ready_file.prepare()
     except OSError as error:
         return _fail_to_write(settings, error)
-    # This imports most of the code. Mistakes in the settings are reported sooner without it.
+    # This imports most of the code. It comes late, so that mistakes in the settings are reported sooner.
     from walrusmq.broker.node import Node
 
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
@@ -171,7 +171,7 @@ def _end_in_time() -> None:
 
 
 class _UnhandledErrors:
-    """Logs unhandled errors of asyncio. It reports each connection that it can't accept, dozens a second."""
+    """Logs asyncio's unhandled errors. Failed accepts are rate-limited, because asyncio reports dozens a second."""
 
     def __init__(self) -> None:
         self._lines = LogBudget(1)

@@ -52,10 +52,10 @@ SECTIONS = {
 
 SPELLINGS = f"""
 Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key x.y.z in a TOML file (named by --config or
-{CONFIG_VARIABLE}). A flag wins over the environment, and that over the file. Sizes are bytes, durations milliseconds.
+{CONFIG_VARIABLE}). Flags override the environment, which overrides the file. Sizes are in bytes, durations in ms.
 """
 KAFKAS_OTHERS = "walrusmq.kafkas_others"
-"""The key of options in the context's ``meta`` that are added when one is unknown."""
+"""The key in the context's ``meta`` for the hidden flags, which are only added when an option isn't recognised."""
 #: Placeholders for values in the help, by what is allowed.
 PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
 

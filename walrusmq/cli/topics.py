@@ -138,7 +138,7 @@ async def existing(admin: Admin, name: str) -> TopicDescription:
 
 
 async def _facts(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
-    led = [each.partition for each in topic.partitions if each.leader >= 0]  # nobody knows the offsets of the others
+    led = [each.partition for each in topic.partitions if each.leader >= 0]  # only a leader can report offsets
     first = await admin.find_offsets(topic.name, "earliest", partitions=led)
     end = await admin.find_offsets(topic.name, "latest", partitions=led)
     offsets = {where.partition: (offset, end[where]) for where, offset in first.items()}

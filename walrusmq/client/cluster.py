@@ -136,7 +136,7 @@ class Cluster:
         self._coordinators: dict[str, int] = {}
         self._wanted: set[str] = set()
         self._next_refresh: asyncio.Task[dict[str, int]] | None = None
-        """The refresh that hasn't been sent yet. Once it has, later callers need a new one."""
+        """The refresh that hasn't been sent yet. Once it is sent, later callers need a new one."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
 

@@ -45,7 +45,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     a deleted one raises a BrokerError.
 
     If the brokers go away, that is logged within five seconds, and reading resumes when they are back. If the outage
-    lasts for ``unreachable_timeout_ms``, the consumer raises its cause. With None, it never gives up.
+    lasts for ``unreachable_timeout_ms``, the consumer raises the underlying error. With None, it never gives up.
 
     ``key_deserializer`` and ``value_deserializer`` turn bytes into your own types. They aren't called for nulls.
 
@@ -251,7 +251,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return {}
 
     def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
-        """Deserialize records. If one fails, it is put back, and its error is raised when it comes first."""
+        """Deserialize records. One that fails is put back, and raises its error once it is first in line."""
         if self._is_plain:
             return records
         presented: list[Record[K, V]] = []

@@ -1,7 +1,8 @@
 """Decodes the records of a batch. This is the hot path of a consumer.
 
-Python is slow at looking at bytes one by one, but fast at taking every n-th byte of a buffer. So records that are alike
-are decoded all at once: in a run of records that are n bytes long, such a *column* has the same part of each.
+Python is slow at looking at bytes one by one, but fast at taking every n-th byte of a buffer. So similar records are
+decoded all at once. If each record in a run is n bytes long, every n-th byte forms a *column*, which holds the same
+part of each record.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from walrusmq.protocol.records.varints import read_varint
 MIN_RUN = 16
 """Shorter runs are faster to decode one by one."""
 MAX_RUN = 512
-"""More records at a time wouldn't stay in the processor's cache until they are read."""
+"""A longer run would drop out of the CPU cache before its records are read."""
 UNLIKE_RECORDS = 128
 """How many records are decoded one by one before looking for a run again."""
 MAX_LAYOUTS = 64
@@ -179,7 +180,7 @@ def _decode_each(
             headers = ()
             at += 1
         if at != end:
-            raise InvalidRecord(f"a record ends {abs(end - at)} bytes off its own length")
+            raise InvalidRecord(f"a record differs from its declared length by {abs(end - at)} bytes")
         add(new(Record, (topic, partition, base_offset + number, base_timestamp + time, key, value, headers)))
     return records, at
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 ITERATIONS = range(4096, 1_000_001)
-"""With fewer, an impostor could guess the password too cheaply. With more, it could keep us busy."""
+"""With fewer iterations, an impostor could guess the password too cheaply. With more, it could keep us busy."""
 NO_CHANNEL_BINDING = b"n,,"
 
 Exchange = Callable[[bytes], Awaitable[bytes]]

@@ -150,7 +150,7 @@ class Member:
         return self._accepts(error_code, "sending a heartbeat")
 
     def leave_request(self) -> LeaveGroupRequest | None:
-        """Leave for good. A static member doesn't: it may be back before anybody notices (KIP-345)."""
+        """Leave for good. A static member doesn't leave: it may be back before anybody notices (KIP-345)."""
         if not self.member_id or self.instance_id is not None:
             return None
         member = MemberIdentity(member_id=self.member_id, reason="the consumer is closed")

@@ -90,7 +90,7 @@ class Metadata:
         return errors
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
-        """A response may be older than a hint, so a leader only changes to one of a later epoch."""
+        """Keep a known leader if its epoch is newer, because a response may be older than a hint."""
         for partition, epoch in enumerate(known.epochs[: len(topic.epochs)]):
             if epoch > topic.epochs[partition] and known.leaders[partition] in self.nodes:
                 topic.leaders[partition], topic.epochs[partition] = known.leaders[partition], epoch

@@ -71,7 +71,7 @@ class Position:
         self.at = 0
         """How many of the unpacked records have been handed out."""
         self.hand = 0
-        """How many of those, the last ones, are still being handled."""
+        """How many of the records handed out last are still being handled."""
         self.error: ClientError | None = None
         """The error that blocks this partition until the next seek."""
         self.unpacked: list[Record] = []

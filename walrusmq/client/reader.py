@@ -64,7 +64,7 @@ class Reader:
             while (at := position.at) < len(records):
                 position.at, position.hand = at + 1, 1
                 yield records[at]
-                if position.unpacked is not records or position.holds:  # sought or paused while we waited
+                if position.unpacked is not records or position.holds:  # there was a seek or a pause while we waited
                     break
 
     async def each_before(self, ends: Mapping[TopicPartition, int]) -> AsyncIterator[Record]:
@@ -92,7 +92,7 @@ class Reader:
                     break
             if not has_more(position):
                 left.remove(position)
-            left = left or unfinished(assigned.values())  # the loop may have sought back
+            left = left or unfinished(assigned.values())  # the loop may have rewound
         self.handled()
 
     async def has_records_by(self, deadline: float) -> bool:

@@ -196,7 +196,7 @@ class Sender:
         return self._cluster.open_connection(leader) or leader
 
     def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
-        """Run the jobs for these queues and for records without one, and fail what has waited too long."""
+        """Run the jobs for these queues and for unplaced records, and fail what has waited too long."""
         now = self._loop.time()
         next_deadline = now + MAX_EXPIRY_S
         for topic, since in list(self._accumulator.unplaced.items()):

@@ -13,7 +13,7 @@ from walrusmq.testing.loop_thread import LoopThread
 from walrusmq.testing.wire import OverTheWire
 
 MAX_NODES = 9
-"""More would only take longer to start."""
+"""More nodes would only take longer to start."""
 
 
 class Cluster(OverTheWire):
@@ -25,7 +25,7 @@ class Cluster(OverTheWire):
     """
 
     def __init__(self, nodes: int = 3, *, ports: Sequence[int] = (), **settings: Any) -> None:
-        """Clients connect to ``ports``, one for each node; without them, all take free ones.
+        """Clients connect to ``ports``, one for each node; by default, free ports are chosen.
 
         ``settings`` apply to all nodes, as for ``Broker``.
         """

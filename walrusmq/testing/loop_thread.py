@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class SteadyLoop(asyncio.SelectorEventLoop):
-    """Keeps real time while a test freezes it: otherwise no wait would ever end."""
+    """Uses real time even while a test freezes the clock. Otherwise no wait would ever end."""
 
     time = staticmethod(time.monotonic)
 
@@ -35,7 +35,7 @@ class LoopThread:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
-        """Start the thread, and return once it takes coroutines."""
+        """Start the thread, and return once it accepts coroutines."""
         self._thread.start()
         self._is_running.wait()
 

@@ -1,4 +1,4 @@
-"""Reads records straight from the broker's logs, so that no fault can affect it."""
+"""Reads records straight from the broker's logs, so that no fault can affect the read."""
 
 from __future__ import annotations
 

@@ -199,7 +199,7 @@ const bootstrapOption = () => cluster.bootstrap === "127.0.0.1:9092" ? "" : ` -b
 // ---- The segment map
 
 const INTRODUCTION = "A block is a segment, in the colour of the node that holds it. The last one fills up, and then the next opens on " +
-  "another node. A thin line is where a consumer group reads."
+  "another node. A thin line marks a consumer group's position."
 
 /** One partition: its sealed segments from old to new, and the open one. */
 class Strip {
@@ -241,7 +241,7 @@ class Strip {
     this.older.textContent = count ? `${short(count)} older` : ""
     this.older.hidden = !count
     this.element.setAttribute("aria-label", `Partition ${this.index}: ${plural(count + present.size, "segment")}. ` +
-      `Node ${open[1]} leads the open one, which is ${Math.round(share * 100)}% full. Arrow keys go through them.`)
+      `Node ${open[1]} leads the open one, which is ${Math.round(share * 100)}% full. Use the arrow keys to move between segments.`)
     this.drawn = chain
     this.isNew = false
     if (this.chosen) this.choose(this.chosen)
@@ -500,7 +500,7 @@ function drawGroups() {
   })
   if (rows.length) drawTable($("groups"), ["group", "reads", "members", "state", "lag, last 5 minutes", "lag"], rows)
   else $("groups").replaceChildren(make("p", { className: "empty" }, "No consumer group has committed anything yet."))
-  $("more-groups").textContent = cluster.groupsLeftOut ? `${plural(cluster.groupsLeftOut, "more group")}: \`walrusmq groups list\` has all.` : ""
+  $("more-groups").textContent = cluster.groupsLeftOut ? `${plural(cluster.groupsLeftOut, "more group")}: \`walrusmq groups list\` shows them all.` : ""
   drawGroup()
   drawLag(groups.slice(0, LAG_COLOURS.length).map(({ name }) => name).sort())
 }
@@ -546,7 +546,7 @@ function drawGroup() {
     place.dataset.name = chosenGroup
     place.replaceChildren(make("p", { className: "quiet" }),
       command("Show the lag of each partition", `walrusmq groups describe ${name}${option}`),
-      command("Begin again (stop its members first)", `walrusmq groups reset ${name} --to earliest${option}`))
+      command("Start over (stop its members first)", `walrusmq groups reset ${name} --to earliest${option}`))
   }
   const hosts = group.members.map(([client, host]) => `${client} at ${host.replace("/", "")}`).join(", ")
   const text = `${chosenGroup}: ${hosts || "nobody is reading"}.`

@@ -3,9 +3,8 @@
 They are framed like Kafka's: request header 2, response header 1, every version flexible. Answers come in any order:
 the correlation id says which request one belongs to. Clients' APIs aren't served there, nor these on a client port.
 
-The hello negotiates one version for a connection, in which all other APIs are then spoken: when one of them changes,
-the version of all goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they are
-incompatible.
+The hello negotiates one version per connection, and all other APIs use it. When any API changes, that shared version
+goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they are incompatible.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ class MemberState:
 
 @message(api_key=10010, kind="response", versions="0", flexible="0+")
 class DescribeMembersResponse:
-    """``log_end`` is the index after the last committed entry. NOT_CONTROLLER: this node doesn't know that."""
+    """``log_end`` is the index after the last committed entry. NOT_CONTROLLER: only the controller can answer."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10001, kind="request", versions="0", flexible="0+")
 class HelloProofRequest:
-    """HMAC-SHA256 of the dialer over both hellos."""
+    """The dialer's HMAC-SHA256 over both hellos."""
 
     proof: bytes = field(Bytes, "0+")
 
