@@ -78,6 +78,17 @@ def test_consume_prints_what_it_can_and_names_the_rest(
     assert f"can't read halves-{1 - led}: the leader is down" in err
 
 
+def test_consume_as_a_group_fails_at_once_instead_of_waiting_for_the_leader(
+    half_led: tuple[str, int], capfd: pytest.CaptureFixture[str]
+) -> None:
+    address, led = half_led
+    assert main(["consume", "halves", "--group", "new", "--bootstrap", address]) == FAILED
+    out, err = capfd.readouterr()
+    assert out == ""
+    assert f"can't read halves-{1 - led}: the leader is down" in err
+    assert "read the others without --group" in err
+
+
 @pytest.mark.slow
 def test_consume_follows_a_partition_once_its_leader_is_back() -> None:
     with Cluster(nodes=2) as cluster:

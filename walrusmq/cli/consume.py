@@ -100,6 +100,8 @@ async def consume(
     async with Admin(bootstrap) as admin:
         partitions = Partitions(admin, topics, partition, last, offset)
         await partitions.refresh()
+        if group is not None and partitions.offline and not follow:
+            raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
         async with Consumer(bootstrap, *subscribed, auto_offset_reset=since or "earliest", **how) as consumer:
             try:
                 if group is None:
