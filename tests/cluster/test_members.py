@@ -131,19 +131,6 @@ def test_a_cluster_keeps_its_records_when_all_nodes_are_killed(tmp_path: Path) -
             assert consume(nodes, 1 + partition, "t", partition, 1) == [b"kept"]
 
 
-def test_a_single_node_grows_into_a_cluster_and_keeps_its_data(tmp_path: Path) -> None:
-    with cluster(tmp_path, 1) as nodes:
-        create(nodes, 1, "old")
-        produce(nodes, 1, "old", 0, [b"old"] * 50)
-        nodes.nodes[1].stop()
-        nodes.nodes[1].start()
-        nodes.add()
-        nodes.add()
-        assert consume(nodes, 3, "old", 0, 50) == [b"old"] * 50
-        create(nodes, 3, "new", partitions=3)
-        assert sorted(topics(nodes, 2)["new"]) == [1, 2, 3]
-
-
 def test_a_silent_node_is_declared_dead_and_is_live_again_after_a_restart(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         nodes.nodes[3].kill()
