@@ -1,4 +1,8 @@
-"""WalrusMQ: a Kafka-compatible broker that you can ``pip install``, and asyncio clients for any Kafka broker."""
+"""WalrusMQ: a Kafka-compatible broker that you can ``pip install``, and asyncio clients for any Kafka broker.
+
+In the repository, ``broker``, ``consensus``, ``metrics``, ``protocol`` and ``segments`` are top-level folders. Symbolic
+links make them part of this package.
+"""
 
 from __future__ import annotations
 

@@ -26,7 +26,7 @@ def problems(image: ClusterImage, activity: ClusterActivity, controller: int) ->
         found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
     for node in image.nodes.values():
         if not node.is_live:
-            found.append(f"Node {node.id} is down. Start it again: {_what_waits_for(image, node.id)}.")
+            found.append(f"Node {node.id} is down: {_what_waits_for(image, node.id)}. Start it again.")
     found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
     for node_id, told in activity.nodes.items():
         if told.problems and told.free_disk_bytes < FULL_BYTES:
@@ -58,4 +58,4 @@ def _what_waits_for(image: ClusterImage, node_id: int) -> str:
     stuck = [f"{count} partition{'s' if count > 1 else ''} can't be written"] if count else []
     if len(led) > count:
         stuck.append("some consumer groups are unavailable")
-    return " and ".join(stuck or ["its records can't be read"]) + " until then"
+    return " and ".join(stuck or ["its records can't be read"])

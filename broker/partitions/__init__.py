@@ -1,7 +1,7 @@
 """What this node does with its partitions. `LedPartitions` in ``led_partitions`` opens and closes those that it leads.
 
 - ``leases`` says whether they may append. ``found_segments`` records unknown segments at startup.
-- ``rollovers`` seals the open segment and picks the next leader. ``hand_overs`` forwards the batches that waited.
+- ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
   The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
 - ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once ``colocation`` has brought all
   segments of a partition to its leader.

@@ -1,4 +1,7 @@
-"""Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next."""
+"""Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next.
+
+``segments/sealing.py`` does the work on the files.
+"""
 
 from __future__ import annotations
 

@@ -78,8 +78,8 @@ class Settings(TopicDefaults):
         None,
         "The address advertised to clients, for example when ports are mapped. Unset: each client gets the address "
         "that it used to reach this node. Other nodes advertise the address in listen, or this machine's address if "
-        "that is 0.0.0.0. A loopback address, such as localhost:9092, applies only to clients on this machine or on "
-        "this container's host. Other clients are treated as if it were unset.",
+        "that is 0.0.0.0. A loopback address, such as localhost:9092, is only advertised to clients on this machine "
+        "or on this container's host. Other clients get the address that they used.",
     )
     gateway_listen: Address | None = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
@@ -96,8 +96,8 @@ class Settings(TopicDefaults):
     internal_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9093),
-        "The address for other nodes. If it is 0.0.0.0, they connect to this machine's address. Unset: the listen "
-        "port plus 1.",
+        "The address for other nodes. If it is 0.0.0.0, they connect to this machine's address. The default port "
+        "is the listen port plus 1.",
     )
     join: tuple[Address, ...] | None = ours(
         AddressesText(least_port=1),
@@ -114,7 +114,7 @@ class Settings(TopicDefaults):
     http_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9094),
-        "The address of the overview page, /metrics, /healthz and /readyz. Unset: the listen port plus 2.",
+        "The address of the overview page, /metrics, /healthz and /readyz. The default port is the listen port plus 2.",
     )
     metrics_partitions: int = ours(
         Integer(0, MAX_INT32),
@@ -250,7 +250,8 @@ class Settings(TopicDefaults):
     max_groups_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),
         536_870_912,
-        "The memory for consumer groups and committed offsets. Clients at one address can fill half of what is free.",
+        "The memory for consumer groups and committed offsets. Clients at one address may use at most half of what the "
+        "others leave free.",
     )
     max_incremental_fetch_session_cache_slots: int = kafkas(
         Integer(0), 1000, "The number of fetch sessions that are kept (KIP-227)."

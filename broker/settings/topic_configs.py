@@ -146,7 +146,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = {
             "walrus.segment.entries",
             Integer(1, MAX_INT64),
             "max.segment.entries",
-            "The number of entries at which a segment is sealed and the next one opened.",
+            "The number of records at which a segment is sealed and the next one opened.",
         ),
         TopicConfig(
             "walrus.rotation",

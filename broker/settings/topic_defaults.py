@@ -23,7 +23,9 @@ class TopicDefaults:
 
     # New topics
     num_partitions: int = kafkas(Integer(1), 1, "The default number of partitions for new topics.")
-    default_replication_factor: int = kafkas(Integer(1, 32767), 1, "The default replication factor for new topics.")
+    default_replication_factor: int = kafkas(
+        Integer(1, 32767), 1, "The default replication factor for new topics. Only 1 is supported so far."
+    )
 
     # Records
     message_max_bytes: int = kafkas(
@@ -62,7 +64,7 @@ class TopicDefaults:
     max_segment_entries: int = ours(
         Integer(1, MAX_INT64),
         1_000_000,
-        "The number of entries at which a segment is sealed. Topics: walrus.segment.entries.",
+        "The number of records at which a segment is sealed. Topics: walrus.segment.entries.",
         is_changeable=True,
     )
     segment_rotation: str = ours(

@@ -19,7 +19,8 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
         envvar=BOOTSTRAP_VARIABLE,
         callback=_checked,
         metavar="HOST:PORT,...",
-        help=f"Addresses of one or more brokers. Default: {BOOTSTRAP_VARIABLE}, or the cluster on this machine.",
+        help=f"Addresses of one or more brokers. Default: {BOOTSTRAP_VARIABLE}, or the cluster that was started in "
+        "this folder, or the one on this machine.",
     )(function)
 
 

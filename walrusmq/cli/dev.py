@@ -29,7 +29,10 @@ DEFAULT_FOLDER = "./walrus-dev"
 START_PATIENCE_S = 60.0
 STOP_PATIENCE_S = 15.0
 NODES_HELP = f"The number of nodes, from 1 to {MAX_NODES}. Default: {DEFAULT_NODES}."
-PORT_HELP = f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}."
+PORT_HELP = (
+    f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}, and "
+    "ports in use are skipped."
+)
 READY_HELP = "A file that exists while all nodes are ready, with their addresses as JSON."
 POLL_S = 0.02
 

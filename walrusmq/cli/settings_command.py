@@ -18,7 +18,16 @@ from walrusmq.broker.settings.sources import (
     Source,
     unknown_setting,
 )
-from walrusmq.broker.settings.value_types import AddressText, Boolean, Choice, Integer, SecretText, ValueType
+from walrusmq.broker.settings.value_types import (
+    AddressesText,
+    AddressText,
+    Boolean,
+    Choice,
+    Decimal,
+    Integer,
+    SecretText,
+    ValueType,
+)
 from walrusmq.cli.commands import SHOWS_ALL, Command, Failed, Option
 
 MAIN_SETTINGS = (
@@ -152,6 +161,10 @@ def _placeholder(value_type: ValueType) -> str:
             return "true|false"
         case Choice():
             return "|".join(value_type.words)
+        case Decimal():
+            return "NUMBER"
+        case AddressesText():
+            return "HOST:PORT,..."
         case AddressText():
             return "HOST:PORT"
         case SecretText():

@@ -1,4 +1,4 @@
-"""``walrusmq state``: the segments of a topic as JSON, and which node leads each."""
+"""``walrusmq state``: the segments of a partition as JSON, and which node leads each."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ VERSION = 0
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
 async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
-    """Show the segments of a topic, and which node leads each.
+    """Show the segments of a partition, and which node leads each.
 
     This prints JSON: the entries of each sealed segment, the leader of each segment, and the offset at which the open
     one begins.

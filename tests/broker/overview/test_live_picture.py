@@ -70,7 +70,7 @@ async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: P
             told = (await events.next())[1]
             while told["nodes"][2]["state"] != "down":
                 told = (await events.next())[1]
-            assert "Node 3 is down. Start it again: 1 partition can't be written until then." in told["problems"]
+            assert "Node 3 is down: 1 partition can't be written. Start it again." in told["problems"]
 
 
 async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
