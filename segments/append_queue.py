@@ -32,8 +32,8 @@ from walrusmq.segments.background import FairThreads
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.partition import Appended, Partition, SegmentStopped
-from walrusmq.segments.preparation import checked, needs_preparation, prepared
+from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
 
 logger = logging.getLogger("walrusmq.segments")
@@ -62,17 +62,15 @@ Done = Callable[["Appended | KafkaError"], None]
 class Waiting:
     """A queued batch."""
 
-    __slots__ = ("batch", "done", "is_checked", "is_overdue", "is_refused", "is_withdrawn", "sender", "size", "timer")
+    __slots__ = ("batch", "done", "is_checked", "is_overdue", "is_withdrawn", "sender", "size", "timer")
 
-    def __init__(self, batch: memoryview, done: Done, sender: int, *, is_refused: bool) -> None:
+    def __init__(self, batch: memoryview, done: Done, sender: int) -> None:
         self.batch = batch
         self.size = len(batch)
         self.done = done
         self.sender = sender
         self.is_checked = False
         """Whether a thread has verified its header and checksum."""
-        self.is_refused = is_refused
-        """Whether its timestamps were refused. It is then unpacked to find the offending records."""
         self.is_withdrawn = False
         self.timer: asyncio.TimerHandle | None = None
         """Limits its wait for earlier batches, and then sets `is_overdue`."""
@@ -243,7 +241,7 @@ class AppendQueue:
         partition.takes_directly = False
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
             batch = memoryview(bytearray(batch))
-        waiting = Waiting(batch, done, sender, is_refused=refusal is not None)
+        waiting = Waiting(batch, done, sender)
         line.waiting_bytes += waiting.size
         line.waiting_batches += 1
         self.waiting_bytes += waiting.size
@@ -275,9 +273,9 @@ class AppendQueue:
         batches = line.unpacking[sender]
         while batches:
             waiting = batches[0]
-            config = line.partition.config
-            if waiting.is_refused or needs_preparation(waiting.batch, config):
-                work = partial(_unpacked, waiting.batch, config, self._now_ms())
+            config, now_ms = line.partition.config, self._now_ms()
+            if needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms):
+                work = partial(_unpacked, waiting.batch, config, now_ms)
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))
                 break
             line.ready.append(batches.popleft())
@@ -342,9 +340,6 @@ class AppendQueue:
             outcome = self._outcome(line, waiting)
             if outcome is None:
                 line.is_writing = True
-            elif type(outcome) is InvalidTimestamp and not waiting.is_refused:
-                waiting.is_refused = True
-                self._add(line, waiting)
             elif type(outcome) is EarlierBatchesPending and not waiting.is_overdue:
                 self._step_aside(line, waiting)
             else:
@@ -423,10 +418,7 @@ class AppendQueue:
     def _written(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
         """Called when a thread has written the first batch, or has failed to."""
         line.is_writing = False
-        if isinstance(outcome, SegmentStopped):
-            line.ready.appendleft(waiting)
-        else:
-            self._report(line, waiting, outcome)
+        self._report(line, waiting, outcome)
         self._soon(line)
 
     def _report(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:

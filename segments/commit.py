@@ -71,6 +71,7 @@ class CommitThread:
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
         self._pinned = 0
         self._is_stopping = False
+        self._is_closed = False
         self._unreported: deque[LogSync] = deque()
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -106,13 +107,14 @@ class CommitThread:
             timer.cancel()
 
     async def stop(self) -> None:
-        """Stop the thread once all pending syncs are done and reported."""
+        """Stop the thread once all pending syncs are done and reported. Later requests are ignored."""
         if self._timer is not None:
             self._timer.cancel()
         for timer in self._timers.values():
             timer.cancel()
         self._is_stopping = bool(self._thread or self._wanted)
         self._hand_over()
+        self._is_closed = True
         thread = self._thread
         if thread is None:
             return
@@ -140,6 +142,8 @@ class CommitThread:
         self._put({log: done}, is_urgent=False)
 
     def _put(self, logs: dict[OpenLog, SyncDone], *, is_urgent: bool) -> None:
+        if self._is_closed:
+            return
         if logs and self._thread is None:
             self._thread = threading.Thread(target=self._run, name="walrus-commit", daemon=True)
             self._thread.start()
@@ -156,7 +160,7 @@ class CommitThread:
         for sync in finished:
             if recent is not None and sync.seconds:
                 recent.seconds.append(sync.seconds)
-                recent.entries.append(sync.end_offset - sync.log.synced_offset)
+                recent.entries.append(max(0, sync.end_offset - sync.log.synced_offset))
                 if len(recent.seconds) >= MAX_RECENT_SYNCS:
                     recent.flush()
             if sync.handle is not None:

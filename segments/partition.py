@@ -83,6 +83,7 @@ class Partition(PartitionLog):
         "_after_max_ms",
         "_before_max_ms",
         "_flush_offset",
+        "_is_deleted",
         "_lease",
         "_max_message_bytes",
         "_never_syncs",
@@ -121,7 +122,7 @@ class Partition(PartitionLog):
 
         `AppendQueue` sets it when an append wasn't blocked. Anything that could block the next one clears it.
         """
-        self.is_gone = False
+        self.is_gone = self._is_deleted = False
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.on_full: Callable[[Partition, str], object] | None = None
         """Called when a rollover is urgent.
@@ -168,7 +169,7 @@ class Partition(PartitionLog):
         the topic's limits. Whatever is raised, nothing was written.
         """
         if not self.is_open:
-            raise self.stopped()
+            raise self._stopped()
         return _new_tuple(Appended, self.append_fields(batch, now_ms, sender))
 
     def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
@@ -267,15 +268,14 @@ class Partition(PartitionLog):
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
         """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
-        It gets None, or the error that says why durability can't be confirmed: NotEnoughReplicasAfterAppend after a
-        failed sync, UnknownTopicOrPartition when the partition was removed.
+        It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
         """
         if self.is_gone:
-            callback(self.gone())
+            callback(self.unacknowledged())
         elif end_offset <= self.log.synced_offset:
             callback(None)
         elif self.log.is_rewound:
-            callback(self._uncertain())
+            callback(self.unacknowledged())
         else:
             self.acknowledgements.add(end_offset, callback)
 
@@ -313,9 +313,9 @@ class Partition(PartitionLog):
         self.sealed = None
         self.is_open = True
 
-    def leave(self, why: type[KafkaError] = UnknownTopicOrPartition) -> None:
+    def leave(self, why: type[KafkaError] = UnknownTopicOrPartition, *, is_deleted: bool = False) -> None:
         """Notify waiters and watchers that the partition was removed, has a new leader, or is shutting down."""
-        self._why_gone = why
+        self._why_gone, self._is_deleted = why, is_deleted
         self.is_open = self.takes_directly = False
         self.is_gone = True
         self.shared.commit.forget(self.log)
@@ -323,19 +323,25 @@ class Partition(PartitionLog):
         self.chain.close()
         self.producers.clear()
         self.log.file.close()
-        self.acknowledgements.fail(self.gone())
+        self.acknowledgements.fail(self.unacknowledged())
         self.notify()
 
-    def stopped(self) -> KafkaError:
-        """The error for a batch that the open segment can't take any more."""
+    def _stopped(self) -> KafkaError:
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
     def gone(self) -> KafkaError:
         """The error for clients that still use this node."""
         return self._why_gone(f"{self} isn't led by this node any more")
 
-    def _uncertain(self) -> KafkaError:
-        return NotEnoughReplicasAfterAppend(f"a sync of {self} failed: what was appended may be lost")
+    def unacknowledged(self) -> KafkaError:
+        """The error for a written batch after a failed sync, or after the partition has gone.
+
+        Unless its topic was deleted, the batch may still be in the file. So the error doesn't say "not written".
+        """
+        if self._is_deleted:
+            return self.gone()
+        cause = f"{self} was closed" if self.is_gone else f"a sync of {self} failed"
+        return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
 
     def _without_lease(self, batch: memoryview, now_ms: int) -> KafkaError:
         """The error for an expired lease: another node may lead the segment by now."""
@@ -416,6 +422,8 @@ class Partition(PartitionLog):
         if sync.error is not None:
             self._sync_failed(sync.error)
             return
+        if sync.end_offset < log.synced_offset:  # an urgent sync has overtaken it
+            return
         log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
         self._flush_offset = max(self._flush_offset, sync.end_offset)
         has_moved = sync.end_offset > self.high_watermark
@@ -431,6 +439,9 @@ class Partition(PartitionLog):
         log = self.log
         if log.is_rewound:
             return
+        if log.has_final_end:
+            logger.error("%s: a sync failed (%s): the segment being sealed may be damaged", self, error)
+            return
         logger.error(
             "%s: a sync failed (%s): the open segment ends at its last synced offset, %d, instead of %d",
             self,
@@ -438,13 +449,13 @@ class Partition(PartitionLog):
             log.synced_offset,
             log.end_offset,
         )
-        self.producers.refuse_lost(log.synced_offset, self._uncertain(), self.shared.clock.now_ms())
+        self.producers.refuse_lost(log.synced_offset, self.unacknowledged(), self.shared.clock.now_ms())
         log.rewind()
         self.unreadable = None  # its offsets may be reused for other records
         self.stop()
         if self.high_watermark > log.end_offset:
             self.high_watermark = log.end_offset
             self.high_position = log.position
-        self.acknowledgements.fail(self._uncertain())
+        self.acknowledgements.fail(self.unacknowledged())
         if self.on_full is not None:
             self.on_full(self, "recovery")

@@ -8,7 +8,14 @@ Kafka's (4.4). As in Kafka, the header gets the largest timestamp of its records
 from __future__ import annotations
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
-from walrusmq.protocol.records.header import LOG_APPEND_TIME, check_batch, codec_in, set_max_timestamp
+from walrusmq.protocol.records.header import (
+    HEADER_BYTES,
+    LOG_APPEND_TIME,
+    check_batch,
+    codec_in,
+    parse_header,
+    set_max_timestamp,
+)
 from walrusmq.protocol.records.record_bytes import pack, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
 from walrusmq.segments.background import Pace
@@ -44,6 +51,14 @@ def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
     if config.needs_keys:
         return True
     return config.codec is not None and codec_in(batch) not in (None, config.codec)
+
+
+def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
+    """Whether an append would refuse the timestamps in the header. Preparing the batch finds the records at fault."""
+    if len(batch) < HEADER_BYTES:
+        return False
+    header, (least, most) = parse_header(batch), _times(config, now_ms)
+    return header.max_timestamp > most or (header.base_timestamp < least and header.base_timestamp != NO_TIMESTAMP)
 
 
 def checked(batch: memoryview, config: LogConfig) -> memoryview:

@@ -20,7 +20,7 @@ from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.producer_files import write_producers
-from walrusmq.segments.log.producers import Producers, Snapshot
+from walrusmq.segments.log.producers import Producers, Snapshot, up_to
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import Durability
 from walrusmq.segments.lookups import batch_with_max_timestamp
@@ -58,6 +58,7 @@ async def _seal(partition: Partition) -> SealedSegment:
     if partition.config.effective_durability is not Durability.NEVER or partition.acknowledgements:
         await _wait_for_sync(partition)
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
+        log.has_final_end = True
         shared.commit.request(log, lambda sync: None)
     now_ms = shared.clock.now_ms()
     if log.is_rewound:
@@ -100,15 +101,15 @@ async def _run(partition: Partition, work: Callable[[], T]) -> T:
 def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[SealedSegment], now_ms: int) -> None:
     """Rebuild the indexes and producer state after a failed sync, because they refer to lost batches.
 
-    If the log can't be read, the producer state is dropped, so that a resent lost batch isn't treated as a duplicate.
+    If the log can't be read, the lost batches are removed from the state that is in memory.
     """
-    fresh = OpenLog(log.facts, log.folder, log.file, files)
+    fresh, before = OpenLog(log.facts, log.folder, log.file, files), producers.snapshot(now_ms)
     try:
         LogRecovery(files, fresh, producers, sealed, now_ms).scan(limit=log.position)
         log.indexes, log.index_files = fresh.indexes, fresh.index_files
     except OSError as error:
-        logger.error("%s can't be read, so its producer state is lost: %s", log.file.path, error)
-        producers.restore([])
+        logger.error("%s can't be read, so its producer state may be incomplete: %s", log.file.path, error)
+        producers.restore(up_to(before, log.end_offset))
         log.indexes.offsets.truncate(log.position)
         log.indexes.times.truncate(log.end_offset)
     try:

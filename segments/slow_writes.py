@@ -16,7 +16,6 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
-from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.segments.log.small_files import write_exactly
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
 
@@ -41,8 +40,6 @@ class _Write:
 
     partition: Partition
     batch: memoryview
-    sent_header: bytes
-    """The header before it was patched, in case the batch has to go to the next segment."""
     placed: Placed
     handle: OpenFile
     position: int
@@ -103,11 +100,7 @@ class SlowWrites:
         *,
         is_checked: bool,
     ) -> Appended | None:
-        """Like `Partition.append` if the batch is refused or needs no write. Otherwise returns None, and calls `done`.
-
-        `done` gets SegmentStopped, with the batch unchanged, if a failed sync has truncated the log meanwhile.
-        """
-        sent_header = bytes(batch[:HEADER_BYTES])
+        """Like `Partition.append` if the batch is refused or needs no write. Otherwise `done` gets the outcome."""
         placed = partition.place(batch, now_ms, is_checked)
         if type(placed) is Appended:
             return placed
@@ -116,7 +109,7 @@ class SlowWrites:
         except OSError as error:
             raise partition.write_failed(placed, error, now_ms) from error
         handle.pin()
-        write = _Write(partition, batch, sent_header, placed, handle, partition.log.position, now_ms, sender)
+        write = _Write(partition, batch, placed, handle, partition.log.position, now_ms, sender)
         if self._executor is None:
             from concurrent.futures import ThreadPoolExecutor
 
@@ -156,8 +149,9 @@ def _outcome(write: _Write, error: BaseException | None) -> Appended | KafkaErro
     """Finish the append. The segment may have been stopped meanwhile, but its seal waits for this batch."""
     partition = write.partition
     if partition.is_gone or partition.log.is_rewound:
-        write.batch[:HEADER_BYTES] = write.sent_header
-        return partition.stopped()
+        refusal = partition.unacknowledged()
+        partition.refuse(write.batch, refusal, write.now_ms)
+        return refusal
     if error is None:
         return Appended._make(partition.finish_append(write.placed, write.now_ms, write.sender))
     partition.log.undo_write()

@@ -312,7 +312,7 @@ class SegmentStore:
         name = folder_name(topic_id, index)
         partition = self._partitions.pop((topic_id, index), None)
         if partition is not None:
-            partition.leave()
+            partition.leave(is_deleted=True)
             self.appends.resume(partition)
         if name in self._found or (partition is not None and partition.log.folder.is_made):
             self._found.discard(name)

@@ -20,7 +20,6 @@ from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsTopicResult,
 )
 from walrusmq.segments.commit import settles
-from walrusmq.segments.log_config import Durability
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -105,10 +104,10 @@ async def _move(node: Services, move: _Move) -> int:
 async def _make_durable(partition: Partition, offset: int) -> None:
     """Sync the records first, so that a failed sync can't truncate the log to before its start offset.
 
-    New records would then get offsets that count as deleted. This can't happen if syncs are turned off.
+    New records would then get offsets that count as deleted. ``fsync=never`` is no exception: configs can change.
     """
     log = partition.log
-    if offset <= log.synced_offset or partition.config.effective_durability is Durability.NEVER:
+    if offset <= log.synced_offset or log.has_final_end:
         return
     synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     partition.sync_soon()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import NotSent, TransportError
-from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower, RequestTimedOut, error_for
+from walrusmq.protocol.errors import ErrorCode, KafkaError, NotLeaderOrFollower, RequestTimedOut, error_for
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,
     HandedOverBatch,
@@ -43,6 +43,8 @@ one when this time is up.
 """
 MAX_PASSED_ON_BYTES = 1 << 25
 """The limit on unacknowledged forwarded bytes. Beyond it, clients are redirected to the new leader."""
+GAP_ERRORS = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+"""What the new leader answers if it lacks a producer's earlier batches."""
 
 
 class Successor:
@@ -162,7 +164,9 @@ def _next_request(waiting: deque[HandedOver]) -> list[HandedOver]:
 
 
 def _outcome(told: BatchOutcome, before: KafkaError | None) -> Appended | KafkaError:
-    """A batch's outcome. ``before`` is an earlier batch's error, which explains why this one was refused."""
+    """A batch's outcome. ``before`` is another request's error, which explains a gap in the sequence numbers."""
+    if before is not None and told.error_code in GAP_ERRORS:
+        return before
     if told.error_code:
-        return before or error_for(told.error_code, told.error_message or "")
+        return error_for(told.error_code, told.error_message or "")
     return Appended(told.base_offset, told.end_offset, told.log_append_time_ms, acknowledged=True)

@@ -32,6 +32,7 @@ class OpenLog:
         "folder",
         "folders_to_sync",
         "has_file",
+        "has_final_end",
         "has_leftover",
         "index_files",
         "indexes",
@@ -74,6 +75,8 @@ class OpenLog:
         """Whether a failed write may have left bytes past the end."""
         self.is_rewound = False
         """Whether a sync has failed, and the log was rewound to the last successful one."""
+        self.has_final_end = False
+        """Whether it is being sealed without waiting for a sync. A sync that fails now can't rewind it."""
         self.unwritten_producers: Snapshot | None = None
         """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
         self.sync_error: OSError | None = None

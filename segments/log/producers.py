@@ -330,6 +330,15 @@ def is_behind(sequence: int, other: int) -> bool:
     return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2
 
 
+def up_to(snapshot: Snapshot, end_offset: int) -> Snapshot:
+    """The state without the batches after `end_offset`, and without producers that have no other."""
+    return [
+        producer._replace(batches=kept)
+        for producer in snapshot
+        if (kept := tuple(batch for batch in producer.batches if batch.end_offset <= end_offset))
+    ]
+
+
 def encode_snapshot(snapshot: Snapshot) -> bytes:
     """The snapshot's bytes, for a `.producers` file or a checkpoint."""
     out = bytearray(_COUNT.pack(len(snapshot)))

@@ -16,6 +16,7 @@ from support.segment_stores import (
     Image,
     a_partition,
     a_store,
+    append,
     append_durably,
     batch,
     in_loop,
@@ -31,6 +32,7 @@ from walrusmq.protocol.errors import (
     KafkaError,
     KafkaStorageError,
     MessageTooLarge,
+    NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
     RequestTimedOut,
     UnknownTopicOrPartition,
@@ -503,3 +505,27 @@ async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(
     await until(later[0].done)
     assert values(read_all(partition)) == [b"a", b"b", b"c", b"d"]
     await store.stop()
+
+
+@in_loop
+async def test_a_batch_whose_header_overstates_its_time_keeps_its_place(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    first = batch("a")
+    header.set_max_timestamp(memoryview(first), NOW_MS + 10**9)
+    offsets = [await offset(each) for each in (send_batch(store, partition, first), send(store, partition, "b"))]
+    await store.stop()
+    assert offsets == [0, 1]
+
+
+@in_loop
+async def test_a_written_batch_is_not_called_unwritten_if_its_partition_is_set_aside(tmp_path: Path) -> None:
+    """The batch comes back with the partition's folder."""
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    await append_durably(partition, "a")
+    outcomes: list[KafkaError | None] = []
+    partition.when_acknowledged(append(partition, "b").end_offset, outcomes.append)
+    store.set_aside(partition.topic_id, 0)
+    await store.stop()
+    assert [type(outcome) for outcome in outcomes] == [NotEnoughReplicasAfterAppend]

@@ -61,7 +61,6 @@ async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path:
     threads = threading.active_count()
     bench = Bench(tmp_path)
     log = bench.log("a")
-    await bench.commit.stop()
     bench.write(log)
     assert threading.active_count() == threads
     bench.commit.request(log, bench.report)
@@ -69,6 +68,8 @@ async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path:
     assert threading.active_count() == threads + 1
     await bench.commit.stop()
     await bench.commit.stop()
+    bench.commit.request(log, bench.report)  # as by a seal that is still under way
+    await asyncio.sleep(0)
     assert threading.active_count() == threads
     bench.pool.close()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import logging
 from pathlib import Path
@@ -20,12 +21,14 @@ from support.segment_stores import (
     roll,
     values,
 )
+from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition, SegmentStopped
+from walrusmq.segments.sealing import seal
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
@@ -280,4 +283,68 @@ async def test_repeated_write_failures_are_logged_once(tmp_path: Path, caplog: p
                 append(partition, "a")
     assert len(caplog.messages) == 1
     disk.room = None
+    await store.stop()
+
+
+@in_loop
+async def test_an_older_sync_never_moves_the_synced_end_back(tmp_path: Path) -> None:
+    """The topic's `flush.messages` becomes 1 on a node with fsync=interval, while the disk is busy."""
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk, fsync_interval_ms=1)
+    busy, partition = a_partition(store, index=1), a_partition(store, config=LogConfig(durability=Durability.INTERVAL))
+    with disk.held("fdatasync"):
+        append(busy, "x")
+        await until(lambda: store.counters.sync_began_at)
+        append(partition, "a")
+        await until(lambda: store.shared.commit._queue.qsize() == 1)
+        partition.config = LogConfig(flush_messages=1)
+        append(partition, "b")
+        await until(lambda: store.shared.commit._queue.qsize() == 2)
+    assert await acknowledged(partition, 2) is None
+    await until(lambda: not store.shared.handles.pinned)
+    disk.fail("fdatasync")
+    append(partition, "c")
+    await until(lambda: partition.log.is_rewound)
+    await roll(partition, Image())
+    found = values(read_all(partition))
+    await store.stop()
+    assert found == [b"a", b"b"]
+
+
+@in_loop
+async def test_a_failed_sync_and_a_failed_open_do_not_duplicate_a_synced_batch(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await append_durably(partition, "a", producer=Producer(7, 0, 0))
+    disk.fail("fdatasync")
+    append(partition, "lost")
+    await until(lambda: partition.log.is_rewound)
+    disk.fail("open", path=".log")
+    await roll(partition, Image())
+    await append_durably(partition, "a", producer=Producer(7, 0, 0))
+    found = values(read_all(partition))
+    await store.stop()
+    assert found == [b"a"]
+
+
+@in_loop
+async def test_a_sync_that_fails_after_the_seal_does_not_move_the_sealed_end(tmp_path: Path) -> None:
+    """With flush.ms, the seal doesn't wait for a sync that is under way."""
+    disk = CrashDisk(tmp_path)
+    store, image = a_store(tmp_path, disk), Image()
+    partition = a_partition(store, image, LogConfig(durability=Durability.NEVER, flush_ms=0))
+    log = partition.log
+    with disk.held("fdatasync"):
+        append(partition, "a")
+        await until(lambda: store.counters.sync_began_at)
+        partition.stop()
+        sealing = asyncio.ensure_future(seal(partition))
+        await asyncio.sleep(0)
+        log.sync_error = OSError(errno.EIO, "Input/output error")
+    sealed = await sealing
+    await until(lambda: not store.shared.handles.pinned)
+    image.roll(sealed)
+    partition.open_next(image.open, sealed)
+    assert append(partition, "b").base_offset == 1
     await store.stop()

@@ -30,7 +30,12 @@ from support.segment_stores import (
 )
 from support.waiting import until
 
-from walrusmq.protocol.errors import KafkaError, KafkaStorageError, UnknownTopicOrPartition
+from walrusmq.protocol.errors import (
+    KafkaError,
+    KafkaStorageError,
+    NotEnoughReplicasAfterAppend,
+    UnknownTopicOrPartition,
+)
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments import slow_writes
 from walrusmq.segments.log_config import LogConfig, TimestampType
@@ -146,7 +151,8 @@ async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_
 
 
 @in_loop
-async def test_a_batch_written_after_a_failed_sync_goes_to_the_next_segment(tmp_path: Path) -> None:
+async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_path: Path) -> None:
+    """Its bytes are in the file until the seal cuts them off, so a crash could bring it back."""
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     image = Image()
@@ -162,11 +168,11 @@ async def test_a_batch_written_after_a_failed_sync_goes_to_the_next_segment(tmp_
             while not partition.log.is_rewound:  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
     assert (await roll(partition, image)).end_offset == 1
-    assert not under_way.done()
+    assert isinstance(await refusal(under_way), NotEnoughReplicasAfterAppend)
     store.appends.resume(partition)
-    assert [await offset(under_way), await offset(behind)] == [1, 2]
-    assert await acknowledged(partition, 3) is None
-    assert values(read_all(partition)) == [b"a", b"b", b"c"]
+    assert await offset(behind) == 1
+    assert await acknowledged(partition, 2) is None
+    assert values(read_all(partition)) == [b"a", b"c"]
     await store.stop()
 
 

@@ -177,14 +177,15 @@ def test_the_log_start_survives_a_restart(tmp_path: Path) -> None:
     asyncio.run(restarted())
 
 
-def test_records_are_synced_before_the_log_start_moves_past_them(tmp_path: Path) -> None:
+@pytest.mark.parametrize("fsync", ["interval", "never"])
+def test_records_are_synced_before_the_log_start_moves_past_them(tmp_path: Path, fsync: str) -> None:
     async def scenario(node: Node, wire: Wire) -> None:
         partition = node.led.by_name["t"][0]
         assert partition.log.synced_offset < RECORDS, "the test needs unsynced records"
         assert await delete(wire, wish("t", (0, -1))) == [("t", 0, RECORDS, 0)]
         assert partition.log.synced_offset == RECORDS
 
-    with_records(tmp_path, scenario, fsync="interval", fsync_interval_ms=3_600_000)
+    with_records(tmp_path, scenario, fsync=fsync, fsync_interval_ms=3_600_000)
 
 
 def test_a_failed_sync_does_not_move_the_log_start(tmp_path: Path) -> None:

@@ -5,16 +5,21 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce
 from support.embedded_clusters import three_nodes
 from support.reading import only_partition
+from support.segment_stores import TOPIC_ID, in_loop
 from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
+from walrusmq.consensus.transport.errors import NotSent
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
+from walrusmq.segments.append_queue import HandedOver
 
 VERSION_WITH_LEADERS = 10
 
@@ -92,3 +97,27 @@ def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
                 assert answer.current_leader.leader_id == following.node_id
 
     asyncio.run(scenario())
+
+
+@in_loop
+async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten() -> None:
+    answers: list[asyncio.Future[HandOverBatchesResponse]] = []
+
+    def ask(*_: object) -> asyncio.Future[HandOverBatchesResponse]:
+        answers.append(asyncio.get_running_loop().create_future())
+        return answers[-1]
+
+    forwarding, outcomes = hand_overs.HandOvers(ask), {}
+    forwarding.begin(Mock(topic_id=TOPIC_ID, index=0), 2, 0, [HandedOver(memoryview(b"a"), 1, lambda _: None)])
+    successor = forwarding.successor(TOPIC_ID, 0)
+    await until(lambda: answers)
+    answers[0].set_result(HandOverBatchesResponse(outcomes=[BatchOutcome()]))
+    for count, name in enumerate("bc", 2):
+        forwarding.pass_on(successor, memoryview(b"x"), 1, lambda outcome, name=name: outcomes.update({name: outcome}))
+        await until(lambda count=count: len(answers) == count)
+    answers[2].set_exception(NotSent("too much is waiting"))
+    await until(lambda: "c" in outcomes)
+    uncertain = BatchOutcome(error_code=int(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND))
+    answers[1].set_result(HandOverBatchesResponse(outcomes=[uncertain]))
+    await until(lambda: "b" in outcomes)
+    assert outcomes["b"].code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
