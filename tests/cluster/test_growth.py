@@ -153,7 +153,7 @@ def longest_gap_s(folder: Path) -> float:
         gap_s = grow_and_shrink(nodes)
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
         log = "".join(node.log_text() for node in nodes.nodes.values())
-        assert log.index("node 4 joins") < log.index("the voters are now 2, 3, 4")
+        assert log.index("node 4 joined") < log.index("the voters are now 2, 3, 4")
     return gap_s
 
 
