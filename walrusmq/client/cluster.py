@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast
 from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive
 from walrusmq.client.login import Login
-from walrusmq.client.metadata import Metadata, Node, Topic
+from walrusmq.client.metadata import Metadata, Node, Topic, can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -134,9 +134,8 @@ class Cluster:
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
         self._coordinators: dict[str, int] = {}
-        self._wanted: set[str] = set()
-        self._next_refresh: asyncio.Task[dict[str, int]] | None = None
-        """The refresh that hasn't been sent yet. Once it is sent, later callers need a new one."""
+        self._next_refresh: dict[bool, tuple[set[str], asyncio.Task[dict[str, int]]]] = {}
+        """The refreshes that haven't been sent yet, with their topics, by whether they may create them."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
 
@@ -306,22 +305,26 @@ class Cluster:
         self._connections[key] = connection
         return connection
 
-    async def refresh(self, topics: Iterable[str]) -> dict[str, int]:
-        """Refresh the partition leaders of these topics. Returns the error codes of the topics that failed.
+    async def refresh(self, topics: Iterable[str], *, create: bool = False) -> dict[str, int]:
+        """Refresh the partition leaders of these topics. Returns the error codes of those that failed.
 
-        Concurrent calls share a request. A topic that doesn't exist is created if the broker allows that.
+        With ``create``, a topic that doesn't exist is created if the broker allows that. Concurrent calls share a
+        request if they agree on ``create``.
         """
-        self._wanted.update(topics)
-        if self._next_refresh is None:
-            self._next_refresh = self._share(self._ask_for_metadata())
-        return await self._join(self._next_refresh)
+        names = set(topics)
+        invalid = {name: ErrorCode.INVALID_TOPIC_EXCEPTION.value for name in names if not can_name_a_topic(name)}
+        if create not in self._next_refresh:
+            self._next_refresh[create] = set(), self._share(self._ask_for_metadata(create))
+        wanted, request = self._next_refresh[create]
+        wanted.update(names - invalid.keys())
+        errors = await self._join(request)
+        return {name: code for name, code in errors.items() if name in names} | invalid
 
-    async def _ask_for_metadata(self) -> dict[str, int]:
+    async def _ask_for_metadata(self, create: bool) -> dict[str, int]:
         await asyncio.sleep(0)  # let other callers add their topics
-        wanted, self._wanted, self._next_refresh = self._wanted, set(), None
-        request = MetadataRequest(topics=[MetadataRequestTopic(name=name) for name in wanted])
-        connection = await self.any_connection()
-        response = await connection.send(request, self.request_timeout_s)
+        wanted, _ = self._next_refresh.pop(create)
+        topics = [MetadataRequestTopic(name=name) for name in wanted]
+        response = await self.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=create))
         errors = self.metadata.take(response)
         self._name_first_connection()
         return errors
@@ -337,8 +340,8 @@ class Cluster:
                 return
         self._connections[UNKNOWN_NODE, ""] = connection
 
-    async def topic(self, name: str, timeout_s: float = CREATION_TIMEOUT_S) -> Topic:
-        """A topic whose partitions have leaders. Raises BrokerError if it doesn't exist and isn't created."""
+    async def topic(self, name: str, timeout_s: float = CREATION_TIMEOUT_S, *, create: bool = False) -> Topic:
+        """A topic, as it was last seen. Raises BrokerError if it doesn't exist. For ``create``, see `refresh`."""
         backoff = Backoff(timeout_s)
         while True:
             known = self.metadata.topics.get(name)
@@ -346,7 +349,7 @@ class Cluster:
                 return known
             problem: ClientError | None = None
             try:
-                code = (await self.refresh([name])).get(name, 0)
+                code = (await self.refresh([name], create=create)).get(name, 0)
                 if code:
                     problem = BrokerError(code, f"topic {name}")
                     if not problem.is_retriable:
@@ -360,6 +363,8 @@ class Cluster:
         """A partition's leader. Waits until there is one. Raises BrokerError if the topic has no such partition."""
         backoff = Backoff(timeout_s or self.request_timeout_s)
         while True:
+            if self.metadata.leader(topic, partition) is None:
+                await self.refresh([topic])  # it may have more partitions by now
             known = await self.topic(topic)
             if not 0 <= partition < len(known.leaders):
                 raise BrokerError(
@@ -368,10 +373,8 @@ class Cluster:
             leader = self.metadata.leader(topic, partition)
             if leader is not None:
                 return leader
-            await self.refresh([topic])
-            if self.metadata.leader(topic, partition) is None:
-                problem = BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition}")
-                await backoff.wait(f"finding the leader of {topic}-{partition}", problem)
+            problem = BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition}")
+            await backoff.wait(f"finding the leader of {topic}-{partition}", problem)
 
     async def coordinator(self, group: str) -> int:
         """The node that coordinates a group. Raises BrokerError."""

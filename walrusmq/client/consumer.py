@@ -154,8 +154,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     @bounded
     async def _find_topics(self) -> list[Topic]:
-        await self._cluster.refresh(self._topics)
-        return [await self._cluster.topic(name) for name in self._topics]
+        await self._cluster.refresh(self._topics, create=True)
+        return [await self._cluster.topic(name, create=True) for name in self._topics]
 
     async def close(self) -> None:
         """Commit what has been handled, leave the group, and disconnect.

@@ -9,6 +9,19 @@ from walrusmq.protocol.messages.metadata import MetadataResponse
 
 NOBODY = -1
 """The id of a leader or controller that isn't known."""
+NO_TOPIC_ID = bytes(16)
+"""The id of every topic on a broker that doesn't give topics ids."""
+MAX_TOPIC_NAME_LENGTH = 249
+"""Kafka's limit."""
+
+
+def can_name_a_topic(name: object) -> bool:
+    """Whether a broker can be asked about this name. One that can't be encoded would fail the whole request.
+
+    >>> can_name_a_topic("orders"), can_name_a_topic("x" * 250), can_name_a_topic(None)
+    (True, False, False)
+    """
+    return isinstance(name, str) and 0 < len(name) <= MAX_TOPIC_NAME_LENGTH and name.isprintable()
 
 
 class TopicPartition(NamedTuple):
@@ -82,11 +95,12 @@ class Metadata:
             leaders = [partition.leader_id for partition in partitions]
             topic = Topic(each.name, each.topic_id, leaders, [partition.leader_epoch for partition in partitions])
             known = self.topics.get(each.name)
-            if known is not None and known.topic_id == each.topic_id:
+            if known is not None and known.topic_id == each.topic_id != NO_TOPIC_ID:  # else it may be a new topic
                 self._keep_newer(known, topic)
             self.forget(each.name)
             self.topics[each.name] = topic
-            self._names[each.topic_id] = each.name
+            if each.topic_id != NO_TOPIC_ID:
+                self._names[each.topic_id] = each.name
         return errors
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
@@ -108,7 +122,7 @@ class Metadata:
     def leader(self, topic: str, partition: int) -> int | None:
         """A partition's leader, if known."""
         known = self.topics.get(topic)
-        if known is None or partition >= len(known.leaders):
+        if known is None or not 0 <= partition < len(known.leaders):
             return None
         leader = known.leaders[partition]
         return leader if leader in self.nodes else None

@@ -263,7 +263,7 @@ class Sender:
         wanted = set(accumulator.unplaced)
         wanted.update(each.topic for each in accumulator.ready if metadata.leader(each.topic, each.partition) is None)
         wanted = set(islice(wanted, TOPICS_AT_ONCE))
-        codes = await self._cluster.refresh(wanted)
+        codes = await self._cluster.refresh(wanted, create=True)
         problem = None
         for name in wanted & accumulator.unplaced.keys():
             if (topic := metadata.topics.get(name)) is not None:
