@@ -1,4 +1,4 @@
-"""Ctrl-C during an async command."""
+"""Ctrl-C and the other stop signals during a command."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from collections.abc import Awaitable, Callable
 
 import click
 import pytest
+from click.exceptions import Exit
 
 from walrusmq.cli.commands import command, confirm
 
 
 def assert_interrupted(work: Callable[[], Awaitable[None]]) -> None:
     waiting = command("wait", examples="walrusmq wait")(work)
-    with pytest.raises((KeyboardInterrupt, click.Abort)), waiting.make_context("wait", []) as context:
+    with pytest.raises((KeyboardInterrupt, click.Abort, Exit)), waiting.make_context("wait", []) as context:
         waiting.invoke(context)
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
 
@@ -61,3 +62,36 @@ def test_one_ctrl_c_ends_a_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
         pytest.fail("the command went on")
 
     assert_interrupted(work)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("is_async", [True, False])
+def test_every_stop_signal_lets_a_command_clean_up(number: int, is_async: bool) -> None:
+    cleaned = []
+
+    async def wait() -> None:
+        try:
+            signal.raise_signal(number)
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0)
+            cleaned.append(True)
+
+    def work() -> None:
+        try:
+            signal.raise_signal(number)
+        finally:
+            cleaned.append(True)
+
+    def unhandled(*_: object) -> None:
+        pytest.fail("the command didn't handle the signal")
+
+    previous = signal.signal(number, unhandled)
+    try:
+        stopped = command("wait")(wait if is_async else work)
+        with pytest.raises((KeyboardInterrupt, Exit)) as raised, stopped.make_context("wait", []) as context:
+            stopped.invoke(context)
+        assert signal.getsignal(number) is unhandled
+    finally:
+        signal.signal(number, previous)
+    assert (cleaned, raised.value.exit_code) == ([True], 128 + number)

@@ -16,9 +16,10 @@ from click.shell_completion import CompletionItem, shell_complete
 
 from walrusmq import _NO_WINDOWS, __version__
 from walrusmq.cli.commands import HELP_COLUMNS, Group, colors_wanted, report
+from walrusmq.cli.terminal import Interrupted, drop_output
 
 #: Exit codes: the command failed; the command line is wrong; the cluster has removed the node, so don't restart it;
-#: interrupted by Ctrl-C (128 + SIGINT); nobody reads the output (128 + SIGPIPE).
+#: interrupted by Ctrl-C (128 + SIGINT, and likewise for other signals); nobody reads the output (128 + SIGPIPE).
 FAILED = 1
 MISUSED = 2
 REMOVED = 3
@@ -134,7 +135,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
             if sys.stdout is not None:  # None if it was closed before the start
                 sys.stdout.flush()  # here, so that errors are handled below
-    except Exit as end:
+    except (Exit, Interrupted) as end:
         return end.exit_code
     except click.ClickException as error:
         report(error)
@@ -142,8 +143,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (KeyboardInterrupt, click.Abort):
         return INTERRUPTED
     except OSError as error:
-        from walrusmq.cli.terminal import drop_output
-
         drop_output()
         if isinstance(error, BrokenPipeError):  # the reader has seen enough, like `head`
             return UNREAD

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import inspect
 import os
-import signal
 import sys
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any
 
 import click
-from click.exceptions import NoArgsIsHelpError
+from click.exceptions import Exit, NoArgsIsHelpError
+
+from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt
 
 HELP_COLUMNS = 100
 OPTIONS = "Options"
@@ -79,10 +80,11 @@ class Command(click.Command):
             raise
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the function. It may be ``async``."""
+        """Run the function. It may be ``async``. SIGTERM and SIGHUP interrupt it as Ctrl-C does."""
         try:
-            result = super().invoke(ctx)
-            return _run(result) if inspect.iscoroutine(result) else result
+            with at_stop_signals(interrupt):
+                result = super().invoke(ctx)
+                return _run(result) if inspect.iscoroutine(result) else result
         except click.UsageError as error:
             error.ctx = error.ctx or ctx
             raise
@@ -146,11 +148,8 @@ def confirm(question: str) -> None:
     """Raise Abort unless the user confirms."""
     if not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
-    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # the prompt blocks the event loop
-    try:
+    with at_stop_signals(interrupt):  # the prompt blocks the event loop
         click.confirm(question, abort=True, err=True)
-    finally:
-        signal.signal(signal.SIGINT, previous)
 
 
 def count(number: int, thing: str) -> str:
@@ -185,37 +184,40 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
     from walrusmq.client.errors import ClientError
 
     try:
-        return asyncio.run(_until_ctrl_c(work))
+        return asyncio.run(_until_stopped(work))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
     except ClientError as error:
         raise Failed(str(error)) from error
 
 
-async def _until_ctrl_c(work: Coroutine[Any, Any, int | None]) -> int | None:
-    """Cancel the work at the first Ctrl-C, and interrupt it at the second.
+async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
+    """Cancel the work at the first stop signal, and interrupt it at the second.
 
-    asyncio does that too, but inside the signal handler. It may then cancel a future just before its result is set.
+    asyncio does that for Ctrl-C, but inside the signal handler. It may then cancel a future just before its result is
+    set.
     """
     import asyncio
-    import threading
 
-    task, previous = asyncio.current_task(), signal.getsignal(signal.SIGINT)
+    task = asyncio.current_task()
     assert task is not None
-    if threading.current_thread() is not threading.main_thread() or not callable(previous):
-        return await work
+    received: list[int] = []
 
-    def interrupt(*_: object) -> None:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
+    def cancel(number: int) -> None:
+        if received:
+            interrupt(number)
+        received.append(number)
         task.get_loop().call_soon_threadsafe(task.cancel)
 
-    signal.signal(signal.SIGINT, interrupt)
-    try:
-        code = await work
-        await asyncio.sleep(0)  # a Ctrl-C during the last step counts too
-        return code
-    finally:
-        signal.signal(signal.SIGINT, previous)
+    with at_stop_signals(cancel):
+        try:
+            code = await work
+            await asyncio.sleep(0)  # a signal during the last step counts too
+        except asyncio.CancelledError:
+            if not received:
+                raise
+            raise Exit(SIGNALLED + received[0]) from None
+    return code
 
 
 def _write_paragraphs(formatter: click.HelpFormatter, text: str | None) -> None:

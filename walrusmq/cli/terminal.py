@@ -1,10 +1,44 @@
-"""Terminal handling: escape control characters, and cope with a terminal that closes."""
+"""Terminal handling: escape control characters, stop at signals, and cope with a terminal that closes."""
 
 from __future__ import annotations
 
 import os
 import signal
 import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+SIGNALLED = 128
+"""A command that a signal has stopped exits with this plus the signal's number."""
+
+
+class Interrupted(KeyboardInterrupt):
+    """A stop signal arrived. Code that cleans up after Ctrl-C does so after SIGTERM and SIGHUP too."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__()
+        self.exit_code = SIGNALLED + number
+
+
+def interrupt(number: int) -> None:
+    """The usual reaction to a stop signal."""
+    raise Interrupted(number)
+
+
+@contextmanager
+def at_stop_signals(react: Callable[[int], None]) -> Iterator[None]:
+    """Call ``react`` with the number of each stop signal. Signals that were ignored stay ignored."""
+    previous = {}
+    if threading.current_thread() is threading.main_thread():  # no other thread can handle signals
+        for each in stop_signals():
+            if signal.getsignal(each) not in (signal.SIG_IGN, None):
+                previous[each] = signal.signal(each, lambda number, _: react(number))
+    try:
+        yield
+    finally:
+        for each, handler in previous.items():
+            signal.signal(each, handler)
 
 
 def stop_signals() -> tuple[signal.Signals, ...]:
