@@ -215,17 +215,17 @@ class Fixed:
     def __init__(self, value_type: ValueType, default: str | None, because: str) -> None:
         self.config_type = value_type.config_type
         self.allowed = f"{'left out' if default is None else default or 'empty'} ({because})"
-        self._type = value_type
+        self.type = value_type
         self._default = default
 
     def parse(self, text: str) -> object:
-        value = self._type.parse(text)
-        if self._default is None or value != self._type.parse(self._default):
+        value = self.type.parse(text)
+        if self._default is None or value != self.type.parse(self._default):
             raise ValueError(text)
         return value
 
     def render(self, value: object) -> str:
-        return self._type.render(value)
+        return self.type.render(value)
 
 
 class HiddenText:
