@@ -42,7 +42,7 @@ def test_a_typed_line_does_not_wait_for_the_next():
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
 def test_utf16_of_other_scripts_without_a_mark_is_named(encoding):
     with pytest.raises(UnreadableText, match="looks like UTF-16"):
-        lines_of("用户名字\n你好\n".encode(encoding), 1)
+        lines_of("жизнь\nдым\n".encode(encoding), 1)
 
 
 def test_broken_text_is_reported_with_its_line():
