@@ -93,14 +93,14 @@ class Files(Protocol):
         ...
 
 
-def _sync_data(fd: int, /) -> None:
+def _sync(fd: int, /) -> None:
     os.fsync(fd)
 
 
 if sys.platform == "darwin":
     from fcntl import F_FULLFSYNC, fcntl
 
-    def _sync_data(fd: int, /) -> None:
+    def _sync(fd: int, /) -> None:
         """On macOS fsync leaves the bytes in the drive's cache; only this call reaches the medium."""
         try:
             fcntl(fd, F_FULLFSYNC)
@@ -109,8 +109,8 @@ if sys.platform == "darwin":
                 raise
             os.fsync(fd)  # file systems without it, such as network mounts
 
-elif hasattr(os, "fdatasync"):
-    _sync_data = os.fdatasync
+
+_sync_data = _sync if sys.platform == "darwin" else getattr(os, "fdatasync", _sync)
 
 
 class OsFiles:
@@ -151,7 +151,7 @@ class OsFiles:
     def sync_folder(self, path: str, /) -> None:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            os.fsync(fd)
+            _sync(fd)
         finally:
             os.close(fd)
 

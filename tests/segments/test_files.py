@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
+import runpy
 from pathlib import Path
 
 import pytest
 
+import walrusmq.segments.files
 from walrusmq.segments.files import OsFiles
 
 files = OsFiles()
@@ -78,3 +81,17 @@ def test_descriptors_are_not_inherited(tmp_path: Path) -> None:
     fd = files.open(str(tmp_path / "a"), create=True)
     assert not os.get_inheritable(fd)
     files.close(fd)
+
+
+def test_on_macos_files_and_folders_are_synced_past_the_drives_cache(tmp_path, monkeypatch):
+    commands = []
+    with monkeypatch.context() as macos:
+        macos.setattr("sys.platform", "darwin")
+        macos.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+        macos.setattr(fcntl, "fcntl", lambda fd, command: commands.append(command))
+        on_macos = runpy.run_path(walrusmq.segments.files.__file__)["OsFiles"]()
+    fd = on_macos.open(str(tmp_path / "a"), create=True)
+    on_macos.fdatasync(fd)
+    on_macos.close(fd)
+    on_macos.sync_folder(str(tmp_path))
+    assert commands == [51, 51]
