@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import ipaddress
 import os
 import re
 import socket
@@ -11,10 +12,10 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from walrusmq.consensus.transport.listening import is_loopback as is_loopback
+
 HostPort = tuple[str, int]
 
-WILDCARDS = ("0.0.0.0", "::", "")
-LOOPBACK_PREFIXES = ("127.", "::1", "localhost", "::ffff:127.")
 UNPACED = b"reno"
 """A congestion control algorithm that doesn't pace. Every Linux allows it without privileges."""
 ESTABLISHED = 1
@@ -24,12 +25,7 @@ LISTENING = "0A"
 #: The buffer size for each socket, if the kernel allows it. Large batches then cause fewer wake-ups.
 SOCKET_BUFFER_BYTES = 1 << 22
 #: We trust only recent Linux to wake a reader whose low-water mark is above what the peer may send.
-HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall(r"\d+", os.uname().release)] >= [5, 15]
-
-
-def is_loopback(host: str) -> bool:
-    """Whether an address is a loopback address."""
-    return host.startswith(LOOPBACK_PREFIXES)
+HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall("[0-9]+", os.uname().release)] >= [5, 15]
 
 
 def is_on_this_machine(host: str) -> bool:
@@ -111,7 +107,10 @@ def _listening_inodes(port: int) -> set[str]:
 
 def is_wildcard(address: HostPort) -> bool:
     """Whether it stands for all interfaces, so that others can't connect to it."""
-    return address[0] in WILDCARDS
+    try:
+        return ipaddress.ip_address(address[0]).is_unspecified
+    except ValueError:
+        return not address[0]
 
 
 def farthest(others: Iterable[HostPort]) -> HostPort | None:

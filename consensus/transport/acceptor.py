@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import logging
 import secrets
 import socket
@@ -14,7 +13,7 @@ from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import IdTaken, SecretNeeded, StaleIncarnation, TooManyJoining
 from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
-from walrusmq.consensus.transport.listening import close_soon, has_closed
+from walrusmq.consensus.transport.listening import close_soon, has_closed, is_loopback
 from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import Purpose
@@ -200,14 +199,6 @@ class Acceptor:
         if not connection.is_closing:
             self.refused(connection, reason, why)
             connection.abort()
-
-
-def is_loopback(host: str) -> bool:
-    """Whether only this machine can connect to the host."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _bind(host: str, port: int) -> socket.socket:

@@ -1,4 +1,4 @@
-"""Closes a listening address without losing a connection that asyncio is just accepting.
+"""Listening addresses: who can reach one, and how to close it without losing a connection that is being accepted.
 
 An accepted socket becomes a connection a few turns of the loop later, in a separate task. That task fails if the server
 is closed by then (``Server._attach``). The socket would stay open, and the client would wait forever.
@@ -7,9 +7,19 @@ is closed by then (``Server._attach``). The socket would stay open, and the clie
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 
 ACCEPT_TURNS = 5
 """The turns of the event loop after which an accepted socket is a connection. It takes two or three."""
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can connect to the host. Names aren't resolved: only ``localhost`` counts."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.lower() in ("localhost", "localhost.")
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback
 
 
 def close_soon(server: asyncio.Server) -> None:

@@ -13,7 +13,7 @@ from support.embedded import Wire, running_node, until
 from walrusmq.broker.runtime.sockets import UNPACED, farthest, is_loopback, is_wildcard, reachable, send_unpaced
 
 
-@pytest.mark.parametrize("host", ["0.0.0.0", "::", ""])
+@pytest.mark.parametrize("host", ["0.0.0.0", "::", "::0", "0:0:0:0:0:0:0:0", ""])
 def test_wildcard_addresses_are_recognised(host: str) -> None:
     assert is_wildcard((host, 9093))
 
@@ -44,6 +44,17 @@ def test_a_remote_peer_is_preferred_to_a_local_one() -> None:
         ("::1", True),
         ("localhost", True),
         ("::ffff:127.0.0.1", True),
+        ("127.9.8.7", True),
+        ("0:0:0:0:0:0:0:1", True),
+        ("::ffff:7f00:1", True),
+        ("LocalHost", True),
+        ("localhost.example.com", False),
+        ("localhost2", False),
+        ("127.example.com", False),
+        ("127.0.0.1.example.com", False),
+        ("::1234", False),
+        ("::1:2", False),
+        ("::ffff:10.0.0.1", False),
         ("10.0.0.1", False),
         ("", False),
     ],
