@@ -94,8 +94,8 @@ def _check_of(vector: Vector) -> Callable[[str, Vector], Iterator[str]]:
 def message_class(file_name: str, kind: str) -> type:
     """The class that a file's lines of a kind are about: by the API's key or name, else the message's own name."""
     stem = file_name.partition(".")[0]
-    key = re.match(r"\d+", stem)
-    name = re.sub(r"^\d+-", "", stem)
+    key = re.match(r"[0-9]+", stem)
+    name = re.sub(r"^[0-9]+-", "", stem)
     for api in API_BY_KEY.values():
         if (api.key == int(key[0]) if key else api.name == name) and kind in ("request", "response"):
             declared: type = api.request if kind == "request" else api.response

@@ -6,10 +6,11 @@ Each part is loaded on first use, so it costs nothing until somebody looks.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
+from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import Census
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.runtime.sockets import HostPort, naming_setting
@@ -56,7 +57,8 @@ class HttpPort:
         pages = endpoints(
             self._services.metrics, self._readiness.reasons, self._readiness.warnings, self._before_scrape
         )
-        self._http = HttpServer((address.host, address.port), {**dict.fromkeys(PATHS, self._overview_page), **pages})
+        pages |= dict.fromkeys(PATHS, self._overview_page)
+        self._http = HttpServer((address.host, address.port), pages, partial(refuse_foreign_name, self._services.image))
         with naming_setting("http.listen", address):
             await self._http.start()
         return self._http.address

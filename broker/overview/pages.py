@@ -1,12 +1,7 @@
-"""The page for browsers: three static files, and the events that keep it up to date.
-
-A browser runs code from other sites, and can reach this node from inside a firewall. So the pages only answer to names
-that are known to be this cluster's: a site that points its own name at this node (DNS rebinding) learns nothing.
-"""
+"""The page for browsers: three static files, and the events that keep it up to date."""
 
 from __future__ import annotations
 
-import ipaddress
 import json
 from collections import Counter
 from importlib.resources import files
@@ -25,7 +20,6 @@ from walrusmq.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.overview.own_activity import OwnActivity
 
 MAX_VIEWERS = 16
@@ -88,13 +82,6 @@ class OverviewPages:
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         if request.path == "/metrics/kafka":
             return await self._scrapes.outcome("/metrics/kafka", self._kafka_metrics)
-        host = request.headers.get("host", "")
-        if not is_own_name(host, self._image):
-            return _refused(
-                403,
-                f"{host} isn't known as a name of this cluster. Open the page by the node's IP address, or by the name"
-                " in its setting advertised.listener.",
-            )
         if request.path == "/live":
             return self._live()
         if request.path == "/records":
@@ -124,19 +111,6 @@ class OverviewPages:
         except (ClientError, KafkaError, TimeoutError) as error:
             return _refused(503, str(error) or "Reading the records timed out.")
         return HttpResponse(200, json.dumps(records).encode(), "application/json", SECURITY_HEADERS)
-
-
-def is_own_name(host: str, image: ClusterImage) -> bool:
-    """Whether a Host header has an IP address, localhost, or a name under which clients know one of the nodes."""
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdigit() else host
-    name = name.removeprefix("[").removesuffix("]").removesuffix(".").lower()
-    if name == "localhost" or name.endswith(".localhost"):
-        return True
-    try:
-        ipaddress.ip_address(name)
-    except ValueError:
-        return any(name == known.lower() for node in image.nodes.values() for known, _ in node.listeners.values())
-    return True
 
 
 def _refused(status: int, why: str) -> HttpResponse:

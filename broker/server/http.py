@@ -7,12 +7,14 @@ guesses, so it can't disagree with a proxy about where a request begins.
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import logging
 import re
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, cast
 
 from walrusmq.broker.server.refusals import LogBudget
@@ -36,23 +38,15 @@ DRAIN_TIMEOUT_S = 1.0
 #: How long the client of a stream may read nothing.
 STALL_TIMEOUT_S = 30.0
 
+# Neighbouring parts of a pattern never match the same byte, so the time is linear.
 _TOKEN = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+"
-_REQUEST_LINE = re.compile(rb"(%s) ([\x21-\x7e]+) HTTP/(\d)\.(\d)" % _TOKEN)
-_HEADER_LINE = re.compile(rb"(%s):[ \t]*([\t\x20-\x7e\x80-\xff]*?)[ \t]*" % _TOKEN)
-_ABSOLUTE_TARGET = re.compile(r"(?i)https?://[^/?]*")
-_WEEKDAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
-_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-_REASONS = {
-    200: "OK",
-    400: "Bad Request",
-    403: "Forbidden",
-    404: "Not Found",
-    405: "Method Not Allowed",
-    431: "Request Header Fields Too Large",
-    500: "Internal Server Error",
-    503: "Service Unavailable",
-    505: "HTTP Version Not Supported",
-}
+_EMPTY_LINES = re.compile(rb"(?:\r\n)*")
+_REQUEST_LINE = re.compile(rb"(%s) ([!\"$-~]+) HTTP/([0-9])\.([0-9])" % _TOKEN)
+_HEADER_LINE = re.compile(rb"(%s):([\t\x20-\x7e\x80-\xff]*)" % _TOKEN)
+_ABSOLUTE_TARGET = re.compile(r"(?ai)https?://([^/?:][^/?]*)")
+_HOST = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|((?:[-A-Za-z0-9._~!$&'()*+,;=]|%[0-9A-Fa-f]{2})*))(?::[0-9]*)?")
+_CONTENT_LENGTH = re.compile(r"[0-9]{1,19}")
+_BLANKS = " \t"
 _METHODS = ("GET", "HEAD")
 
 
@@ -67,6 +61,8 @@ class HttpRequest:
     query: str = ""
     peer: str = ""
     """The address of the client, without its port."""
+    host: str = ""
+    """The name or address that the client asked for: in lower case, without brackets or port. It may be empty."""
 
 
 @dataclass(slots=True)
@@ -89,6 +85,27 @@ class BadHttpRequest(Exception):
 
 
 Page = Callable[[HttpRequest], Awaitable[HttpResponse]]
+Guard = Callable[[HttpRequest], HttpResponse | None]
+"""Sees each request before any page does, and returns a response to refuse it."""
+
+
+def take_request(received: bytearray) -> HttpRequest | None:
+    """Remove the first request from ``received``. None if it is incomplete. Raises ``BadHttpRequest``."""
+    empty_lines = _EMPTY_LINES.match(received, 0, MAX_HEAD_BYTES)  # RFC 9112, 2.2: they are ignored
+    start = empty_lines.end() if empty_lines else 0
+    head, end, _ = bytes(received[start:MAX_HEAD_BYTES]).partition(b"\r\n\r\n")
+    if end:
+        del received[: start + len(head) + len(end)]
+        return parse_head(head)
+    if head not in (b"", b"\r") and not head[:1].isalpha():
+        raise BadHttpRequest(400, "not an HTTP request")
+    if head.count(b"\n") != head.count(b"\r\n"):
+        raise BadHttpRequest(400, "lines must end with CR LF")
+    if len(received) < MAX_HEAD_BYTES:
+        return None
+    if b" " in head and b"\n" not in head:
+        raise BadHttpRequest(414, f"the request line is limited to {MAX_HEAD_BYTES} bytes")
+    raise BadHttpRequest(431, f"request headers are limited to {MAX_HEAD_BYTES} bytes")
 
 
 def parse_head(head: bytes) -> HttpRequest:
@@ -105,12 +122,39 @@ def parse_head(head: bytes) -> HttpRequest:
         header = _HEADER_LINE.fullmatch(header_line)
         if header is None:
             raise BadHttpRequest(400, "malformed header line")
-        name, value = header[1].decode("ascii").lower(), header[2].decode("latin-1")
+        name, value = header[1].decode("ascii").lower(), header[2].decode("latin-1").strip(_BLANKS)
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     if minor != "0" and "host" not in headers:
         raise BadHttpRequest(400, "no Host header")
-    path, _, query = _ABSOLUTE_TARGET.sub("", target, count=1).partition("?")
-    return HttpRequest(method, path or "/", headers, _keeps_alive(minor, headers), query)
+    host = _host_name(headers.get("host", ""))  # two Host headers were joined with a blank, which no host has
+    _check_framing(minor, headers)
+    if absolute := _ABSOLUTE_TARGET.match(target):  # RFC 9112, 3.2.2: its host counts, and not the header's
+        host, target = _host_name(absolute[1]), target[absolute.end() :]
+    elif not target.startswith("/") and (method, target) != ("OPTIONS", "*"):
+        raise BadHttpRequest(400, "the target must be a path or an http URL")
+    path, _, query = target.partition("?")
+    return HttpRequest(method, path or "/", headers, _keeps_alive(minor, headers), query, host=host)
+
+
+def _host_name(authority: str) -> str:
+    """The host in ``host:port`` (RFC 3986, 3.2.2). Raises ``BadHttpRequest``."""
+    if parts := _HOST.fullmatch(authority):
+        with suppress(ValueError):
+            return str(ipaddress.IPv6Address(parts[1])) if parts[1] else parts[2].lower()
+    raise BadHttpRequest(400, "a request needs exactly one valid host")
+
+
+def _check_framing(minor: str, headers: Mapping[str, str]) -> None:
+    """Raise ``BadHttpRequest`` if it isn't certain where the request's body ends (RFC 9112, 6.1 and 6.3)."""
+    if not _CONTENT_LENGTH.fullmatch(headers.get("content-length", "0")):
+        raise BadHttpRequest(400, "invalid Content-Length")
+    if "transfer-encoding" not in headers:
+        return
+    *others, last = (coding.strip(_BLANKS).lower() for coding in headers["transfer-encoding"].split(","))
+    if last != "chunked" or "chunked" in others or minor == "0" or "content-length" in headers:
+        raise BadHttpRequest(400, "invalid Transfer-Encoding")
+    if any(others):
+        raise BadHttpRequest(501, "no transfer coding but chunked is supported")
 
 
 def _keeps_alive(minor: str, headers: Mapping[str, str]) -> bool:
@@ -124,7 +168,7 @@ def _keeps_alive(minor: str, headers: Mapping[str, str]) -> bool:
 def encode_response(response: HttpResponse, *, with_body: bool, keeps_alive: bool) -> bytes:
     """The response's bytes; ``with_body`` is false for an answer to HEAD, which has the headers only."""
     lines = [
-        f"HTTP/1.1 {response.status} {_REASONS[response.status]}",
+        f"HTTP/1.1 {response.status} {HTTPStatus(response.status).phrase}",
         f"Date: {http_date(time.time())}",
         f"Content-Type: {response.content_type}",
         *([f"Content-Length: {len(response.body)}"] if response.stream is None else []),
@@ -137,12 +181,9 @@ def encode_response(response: HttpResponse, *, with_body: bool, keeps_alive: boo
 
 
 def http_date(seconds: float) -> str:
-    """A time in seconds since 1970 in HTTP's form, whatever the process's locale is."""
-    moment = time.gmtime(seconds)
-    return (
-        f"{_WEEKDAYS[moment.tm_wday]}, {moment.tm_mday:02} {_MONTHS[moment.tm_mon - 1]} {moment.tm_year:04}"
-        f" {moment.tm_hour:02}:{moment.tm_min:02}:{moment.tm_sec:02} GMT"
-    )
+    """A time in seconds since 1970 in HTTP's form. Unlike ``strftime``, ``asctime`` ignores the locale."""
+    weekday, month, day, clock, year = time.asctime(time.gmtime(seconds)).split()
+    return f"{weekday}, {day:0>2} {month} {year} {clock} GMT"
 
 
 class HttpConnection(asyncio.Protocol):
@@ -221,7 +262,7 @@ class HttpConnection(asyncio.Protocol):
         if self._is_answering or self._is_draining or self._is_write_paused or self._transport is None:
             return
         try:
-            request = self._next_request()
+            request = take_request(self._received)
         except BadHttpRequest as refusal:
             self._refuse(refusal)
             return
@@ -230,21 +271,6 @@ class HttpConnection(asyncio.Protocol):
         self._is_answering = True
         self._cancel_deadline()
         self._server.spawn(self._answer(request))
-
-    def _next_request(self) -> HttpRequest | None:
-        received = self._received
-        while received.startswith(b"\r\n"):  # RFC 9112, 2.2: empty lines before a request are ignored
-            del received[:2]
-        if received and not received[:1].isalpha():
-            raise BadHttpRequest(400, "not an HTTP request")
-        end = received.find(b"\r\n\r\n", 0, MAX_HEAD_BYTES)
-        if end < 0:
-            if len(received) >= MAX_HEAD_BYTES:
-                raise BadHttpRequest(431, f"request headers are limited to {MAX_HEAD_BYTES} bytes")
-            return None
-        head = bytes(received[:end])
-        del received[: end + 4]
-        return parse_head(head)
 
     async def _answer(self, request: HttpRequest) -> None:
         request.peer = self.peer.rpartition(":")[0]
@@ -327,10 +353,11 @@ class HttpConnection(asyncio.Protocol):
 class HttpServer:
     """Serves ``pages`` by path on one address, in the running event loop."""
 
-    def __init__(self, address: tuple[str, int], pages: Mapping[str, Page]) -> None:
+    def __init__(self, address: tuple[str, int], pages: Mapping[str, Page], guard: Guard | None = None) -> None:
         """``address`` is host and port; port 0 takes a free one."""
         self._host, self._port = address
         self._pages = pages
+        self._guard = guard
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_empty = asyncio.Event()
@@ -417,6 +444,8 @@ class HttpServer:
 
     async def respond(self, request: HttpRequest) -> HttpResponse:
         """The page that is asked for, or the reason why not."""
+        if self._guard is not None and (refusal := self._guard(request)):
+            return refusal
         page = self._pages.get(request.path)
         if page is None:
             listing = "\n".join(sorted(self._pages))

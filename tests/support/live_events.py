@@ -13,10 +13,10 @@ from support.embedded import PATIENCE_S
 from walrusmq.broker.node import Node
 
 
-async def get(node: Node, path: str, host: str = "127.0.0.1") -> tuple[int, str, str]:
-    """Status, head and body of a page."""
+async def get(node: Node, path: str, host: str = "127.0.0.1", headers: str = "") -> tuple[int, str, str]:
+    """Status, head and body of a page. Each of the ``headers`` ends with CR LF."""
     reader, writer = await asyncio.open_connection(*node.http_address)
-    writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+    writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}Connection: close\r\n\r\n".encode())
     async with asyncio.timeout(PATIENCE_S):
         answer = (await reader.read()).decode()
     writer.close()

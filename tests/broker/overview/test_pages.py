@@ -15,11 +15,10 @@ from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, three_nodes
 from support.live_events import get, watching
 
-from walrusmq.broker.metadata.image import ClusterImage, NodeImage
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.last_records import MAX_CHARACTERS, MAX_RECORDS, as_text, may_read
-from walrusmq.broker.overview.pages import MAX_VIEWERS, MAX_WAITING, STATIC, is_own_name
+from walrusmq.broker.overview.pages import MAX_VIEWERS, MAX_WAITING, STATIC
 from walrusmq.broker.server.http import MAX_CONNECTIONS, HttpRequest
 
 
@@ -38,36 +37,6 @@ def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
     page = STATIC["/"][0].decode()
     assert "http:" not in page.replace("http://www.w3.org", "")
     assert "https:" not in page
-
-
-@pytest.mark.asyncio
-async def test_an_unknown_host_header_is_rejected(tmp_path: Path) -> None:
-    async with running_node(tmp_path) as node:
-        for path in set(PATHS) - {"/metrics/kafka"}:
-            status, _, body = await get(node, path, "evil.example:9094")
-            assert status == 403
-            assert "evil.example:9094 isn't known as a name of this cluster" in body
-        assert (await get(node, "/metrics", "evil.example"))[0] == 200
-
-
-@pytest.mark.parametrize(
-    "host",
-    [
-        "127.0.0.1:9094",
-        "10.1.2.3",
-        "[::1]:9094",
-        "localhost",
-        "LOCALHOST:80",
-        "a.localhost:1",
-        "kafka.example:9094",
-    ],
-)
-def test_addresses_and_the_nodes_own_names_are_known(host: str) -> None:
-    image = ClusterImage()
-    image.nodes[1] = NodeImage(1, 1, None, {"CLIENT": ("Kafka.example", 9092)}, "0.1.0", 1)
-    assert is_own_name(host, image)
-    for other in ("example", "evil.example:9094", "localhost.evil.example", "127.0.0.1.evil.example", "", "[::1].x"):
-        assert not is_own_name(other, image)
 
 
 @pytest.mark.asyncio

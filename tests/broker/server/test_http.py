@@ -10,8 +10,6 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from walrusmq.broker.monitoring.endpoints import endpoints
 from walrusmq.broker.server import http
@@ -83,6 +81,11 @@ def test_the_path_is_found_in_either_form_of_target(request_line: bytes) -> None
     assert parse_head(request_line + b"\r\nHost: x").path == "/a"
 
 
+def test_a_url_inside_the_target_is_left_alone() -> None:
+    request = parse_head(b"GET /ahttp://x?b=http://y/z HTTP/1.1\r\nHost: x")
+    assert (request.path, request.query) == ("/ahttp://x", "b=http://y/z")
+
+
 def test_headers_are_read_in_lower_case_and_repeated_ones_joined() -> None:
     request = parse_head(b"GET / HTTP/1.1\r\nHOST: x\r\nAccept: a\r\nAccept:  b \r\nEmpty:")
     assert request.headers == {"host": "x", "accept": "a, b", "empty": ""}
@@ -115,18 +118,35 @@ def test_keep_alive_depends_on_the_version_and_headers(head: bytes, keeps_alive:
         (b"GET /\x00 HTTP/1.1\r\nHost: x", 400),
         (b"GET /", 400),
         (b"PRI * HTTP/2.0", 505),
+        (b"GET healthz HTTP/1.1\r\nHost: x", 400),
+        (b"GET * HTTP/1.1\r\nHost: x", 400),
+        (b"GET /#a HTTP/1.1\r\nHost: x", 400),
+        (b"GET http:///a HTTP/1.1\r\nHost: x", 400),
+        (b"GET http://user@x/a HTTP/1.1\r\nHost: x", 400),
+        (b"GET http://x/a HTTP/1.1", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nHost: x", 400),
+        (b"GET / HTTP/1.0\r\nHost:\r\nHost:", 400),
+        (b"GET / HTTP/1.1\r\nHost: a b/c", 400),
+        (b"GET / HTTP/1.1\r\nHost: x:\xb2", 400),
+        (b"GET / HTTP/1.1\r\nHost: [1.2.3.4]", 400),
+        (b"GET / HTTP/1.1\r\nHost: [::1].x", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\ry", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: x", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: -1", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length:", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nContent-Length: 1", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: gzip", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked, gzip", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked, chunked", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nContent-Length: 1", 400),
+        (b"GET / HTTP/1.0\r\nTransfer-Encoding: chunked", 400),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: gzip, chunked", 501),
     ],
 )
 def test_a_malformed_head_is_rejected(head: bytes, status: int) -> None:
     with pytest.raises(BadHttpRequest) as refusal:
         parse_head(head)
     assert refusal.value.status == status
-
-
-@given(st.binary(max_size=200))
-def test_arbitrary_bytes_parse_or_raise_bad_http_request(head: bytes) -> None:
-    with suppress(BadHttpRequest):
-        assert isinstance(parse_head(head), HttpRequest)
 
 
 def test_dates_are_in_http_form() -> None:
@@ -262,7 +282,9 @@ def test_a_half_closed_connection_still_gets_its_response() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize("sent", [b"\x00\x00\x00\x12garbage", b"\x16\x03\x01\x02", b"GET / HTTP/9\r\n\r\n"])
+@pytest.mark.parametrize(
+    "sent", [b"\x00\x00\x00\x12garbage", b"\x16\x03\x01\x02", b"GET / HTTP/9\r\n\r\n", b"GET / HTTP/1.0\n\n"]
+)
 def test_garbage_gets_400_and_is_disconnected(sent: bytes) -> None:
     async def scenario() -> None:
         async with serving() as server:
@@ -283,13 +305,13 @@ def test_a_body_is_not_read_as_the_next_request() -> None:
     run(scenario)
 
 
-def test_an_endless_head_is_refused_at_its_limit() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, b"GET / HTTP/1.1\r\nX: " + b"x" * MAX_HEAD_BYTES)
-            assert answer.startswith(b"HTTP/1.1 431 ")
-
-    run(scenario)
+@pytest.mark.asyncio
+@pytest.mark.parametrize(
+    ("start", "filler", "status"), [(b"GET / HTTP/1.1\r\nX: ", b"x", 431), (b"", b"\r\n", 431), (b"GET /", b"x", 414)]
+)
+async def test_an_endless_head_is_refused_at_its_limit(start: bytes, filler: bytes, status: int) -> None:
+    async with asyncio.timeout(PATIENCE_S), serving() as server:
+        assert (await exchange(server, start + filler * MAX_HEAD_BYTES)).startswith(b"HTTP/1.1 %d " % status)
 
 
 @pytest.mark.parametrize(

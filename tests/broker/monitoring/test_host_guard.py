@@ -1,0 +1,53 @@
+"""No other web site can read the HTTP port through a browser. The names here are only ever sent in a header."""
+
+from __future__ import annotations
+
+import pytest
+from support.embedded import running_node
+from support.live_events import get
+
+from walrusmq.broker.metadata.image import ClusterImage, NodeImage
+from walrusmq.broker.monitoring.host_guard import FOR_PROGRAMS, refuse_foreign_name
+from walrusmq.broker.server.http import parse_head
+
+BROWSERS = ("User-Agent: Mozilla/5.0", "Sec-Fetch-Site: same-origin", "Accept-Language: *", "Referer: x", "Origin: x")
+PROGRAMS = ("User-Agent: Prometheus/3.0.0", "User-Agent: node\r\nAccept-Language: *\r\nSec-Fetch-Mode: cors")
+
+
+def is_served(host, target="/"):
+    image = ClusterImage()
+    image.nodes[1] = NodeImage(1, 1, None, {"CLIENT": ("Kafka.example", 9092)}, "0.1.0", 1)
+    return refuse_foreign_name(image, parse_head(f"GET {target} HTTP/1.1\r\nHost: {host}".encode())) is None
+
+
+@pytest.mark.asyncio
+async def test_no_path_answers_a_browser_under_a_foreign_name(tmp_path):
+    async with running_node(tmp_path) as node:
+        paths = set((await get(node, "/nothing"))[2].splitlines()[1:])
+        assert paths > set(FOR_PROGRAMS)
+        for path in paths:
+            for header in BROWSERS:
+                status, _, body = await get(node, path, "other.example:9094", f"{header}\r\n")
+                assert status == 403, (path, header)
+                assert body.startswith("other.example isn't known as a name of this cluster")
+            for header in PROGRAMS:
+                status, _, _ = await get(node, path, "other.example:9094", f"{header}\r\n")
+                assert status == (200 if path in FOR_PROGRAMS else 403), (path, header)
+        assert (await get(node, "/metrics", "localhost", f"{BROWSERS[0]}\r\n"))[0] == 200
+
+
+@pytest.mark.parametrize(
+    "host", ["127.0.0.1:9094", "10.1.2.3", "[::1]:9094", "[::1]", "LOCALHOST:80", "a.localhost:1", "kafka.example.:1"]
+)
+def test_addresses_and_the_nodes_own_names_are_known(host):
+    assert is_served(host)
+
+
+@pytest.mark.parametrize("host", ["example", "localhost.other.example", "127.0.0.1.other.example", "xlocalhost", ""])
+def test_names_that_only_look_known_are_foreign(host):
+    assert not is_served(host)
+
+
+def test_the_host_of_a_url_counts_and_not_the_header():
+    assert not is_served("localhost", "http://other.example/")
+    assert is_served("other.example", "http://localhost/")
