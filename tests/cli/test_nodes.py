@@ -114,7 +114,7 @@ def test_each_unreachable_address_is_reported(capsys: pytest.CaptureFixture[str]
     assert "no-such-host.invalid:9092: " in err
 
 
-@pytest.mark.parametrize("address", ["", ":", "host:", "host:x", "host:0", "host:65536", "a:1,"])
+@pytest.mark.parametrize("address", ["", ":", "host:", "host:x", "host:0", "host:65536", ","])
 def test_an_invalid_address_is_a_usage_error(address: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["nodes", "--bootstrap", address]) == 2
     assert "isn't an address like localhost:9092" in capsys.readouterr().err

@@ -76,4 +76,9 @@ async def test_asking_for_offsets_creates_no_topic(bootstrap: str, topic: str) -
     async with Admin(bootstrap) as admin:
         with pytest.raises(BrokerError, match="UNKNOWN_TOPIC"):
             await admin.find_offsets(topic)
+        with pytest.raises(BrokerError, match="UNKNOWN_TOPIC"):
+            await admin.find_offsets(topic, partitions=[0])
         assert topic not in await admin.list_topics()
+        await admin.create_topic(topic, partitions=1)
+        with pytest.raises(BrokerError, match="has 1 partitions"):
+            await admin.find_offsets(topic, partitions=[1])

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
+import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -59,6 +61,37 @@ async def test_a_name_that_does_not_exist() -> None:
     error = await refusal("no-such-host.invalid:9092")
     assert error.reason == ConnectError.NAME
     assert str(error) == "no-such-host.invalid:9092: the host name can't be resolved; check its spelling and DNS"
+
+
+@pytest.mark.parametrize("host", ["a..invalid", "a" * 64 + ".invalid"])
+async def test_a_name_that_no_host_can_have(host: str) -> None:
+    assert (await refusal(f"{host}:9092")).reason == ConnectError.NAME
+
+
+async def test_an_ipv6_address_is_shown_with_brackets() -> None:
+    address = f"[::1]:{free_address().rpartition(':')[2]}"
+    assert (await refusal(address)).address == address
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="openssl makes the certificate")
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_each_tls_mistake_gets_its_own_advice(tmp_path: Path, version: ssl.TLSVersion) -> None:
+    certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
+    words = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
+    making = await asyncio.create_subprocess_exec("openssl", *words.split(), "-keyout", key, "-out", certificate)
+    assert await making.wait() == 0
+    strict = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=certificate)
+    strict.load_cert_chain(certificate, key)
+    strict.verify_mode, strict.maximum_version = ssl.CERT_REQUIRED, version
+    trusting = ssl.create_default_context(cafile=certificate)
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=strict) as listening:
+        for host, context, advice in (
+            ("localhost", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "load its CA"),
+            ("127.0.0.1", trusting, "a name that the certificate has"),
+            ("localhost", trusting, "client certificate"),
+        ):
+            with pytest.raises(ConnectError, match=advice):
+                await Admin(f"{host}:{listening.sockets[0].getsockname()[1]}", ssl_context=context).start()
 
 
 async def test_a_port_where_nothing_listens() -> None:

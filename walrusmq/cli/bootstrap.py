@@ -27,7 +27,7 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
 def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
     if ctx.resilient_parsing:  # during shell completion
         return text or ""
-    from walrusmq.client.cluster import parse_addresses
+    from walrusmq.client.addresses import parse_addresses
 
     if text is None:
         from walrusmq.cli import local_brokers

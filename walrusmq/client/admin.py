@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from types import TracebackType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
-from walrusmq.client.errors import AsyncioOnly, BrokerError, check
-from walrusmq.client.metadata import Node, TopicPartition
+from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, the_one
+from walrusmq.client.metadata import Node, TopicPartition, can_name_a_topic
 from walrusmq.client.offsets import Moment, find_offsets, timestamp_of
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.errors import MalformedMessage, UnsupportedVersion
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -41,6 +43,17 @@ SET_FOR_TOPIC = 1
 """The source of a config that was set for its topic."""
 CLUSTER_DEFAULT = -1
 """Requests the default number of partitions or replicas."""
+CONSUMER_PROTOCOLS = ("consumer", "")
+"""Other groups, such as those of Kafka Connect, assign something other than partitions."""
+NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
+"""A change that is refused with one of these is sent again."""
+STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
+HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
+"""How a coordinator refuses a commit from outside a group that isn't empty."""
+
+log = logging.getLogger("walrusmq.client")
+
+R = TypeVar("R")
 
 
 class PartitionDescription(NamedTuple):
@@ -117,6 +130,10 @@ class GroupDescription(NamedTuple):
 class Admin(AsyncioOnly):
     """Manages topics, consumer groups and nodes. Raises BrokerError if a broker refuses a request.
 
+    Like Kafka's Java client, it retries for up to ``request_timeout_ms`` after a lost connection, a quota violation, or
+    a move of the controller or coordinator. If a change took effect but its response was lost, the retry may report
+    that the topic already exists, or no longer does.
+
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("orders", partitions=3, configs={"retention.ms": "3600000"})
     ...     (orders,) = await admin.describe_topics("orders")
@@ -178,7 +195,8 @@ class Admin(AsyncioOnly):
         """Send any request from `walrusmq.protocol.messages`, and return the response without checking it for errors.
 
         It goes to a node by its id, to the leader of a topic's partition, to the coordinator of a group, or else to any
-        node. The version is the latest that the client and the broker have in common, unless you choose it.
+        node. The version is the latest that the client and the broker have in common, unless you choose it. The
+        request isn't retried.
 
         >>> from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
         >>> async with Admin("localhost:9092") as admin:
@@ -194,21 +212,57 @@ class Admin(AsyncioOnly):
             return await self._cluster.ask(request, version=version)
         return await self._cluster.ask_node(node, request, version=version)
 
+    async def _retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
+        """Repeat an attempt that fails for want of a connection, or with one of these error codes."""
+        backoff = Backoff(self._cluster.request_timeout_s)
+        while True:
+            try:
+                return await attempt()
+            except (ConnectError, BrokerError) as error:
+                if isinstance(error, BrokerError) and error.code not in codes:
+                    raise
+                await backoff.wait(what, error)
+
+    async def _change(self, what: str, request: Any, results: Callable[[Any], list[Any]]) -> Any:
+        """Ask for one change, and return its result. Any node takes it, except in a cluster with ZooKeeper."""
+        needs_controller = False
+
+        async def attempt() -> Any:
+            nonlocal needs_controller
+            if needs_controller:
+                await self._cluster.refresh(())
+                response = await self._cluster.ask_node(self._cluster.metadata.controller_id, request)
+            else:
+                response = await self._cluster.ask(request)
+            result = the_one(results(response), what)
+            needs_controller |= result.error_code == ErrorCode.NOT_CONTROLLER
+            check(result.error_code, what, result.error_message)
+            return result
+
+        return await self._retry(what, attempt, NOT_CHANGED_YET)
+
     @bounded
     async def list_topics(self) -> list[str]:
         """The sorted names of all topics, except internal ones."""
-        response = await self._cluster.ask(MetadataRequest(topics=None))
-        return sorted(each.name for each in response.topics if not each.is_internal)
+        return sorted(name for name, found in (await self._find_topics(())).items() if not found.is_internal)
 
     @bounded
     async def describe_topics(self, *names: str) -> list[TopicDescription]:
         """Describe the named topics in the order given, or all topics except internal ones."""
+        found = await self._find_topics(names)
+        names = names or tuple(sorted(name for name, each in found.items() if not each.is_internal))
+        for name in names:
+            check(found[name].error_code if name in found else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name}")
+        return [_topic(found[name]) for name in names]
+
+    async def _find_topics(self, names: tuple[str, ...]) -> dict[str, Any]:
+        for name in names:
+            if not can_name_a_topic(name):
+                raise BrokerError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {name!r}")
         wanted = [MetadataRequestTopic(name=name) for name in names] or None
-        response = await self._cluster.ask(MetadataRequest(topics=wanted, allow_auto_topic_creation=False))
-        for each in response.topics:
-            check(each.error_code, f"topic {each.name}")
-        found = {each.name: _topic(each) for each in response.topics if names or not each.is_internal}
-        return [found[name] for name in names or sorted(found)]
+        request = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+        response = await self._retry("describing topics", lambda: self._cluster.describe(request))
+        return {each.name: each for each in response.topics if each.name is not None}
 
     @bounded
     async def create_topic(
@@ -226,43 +280,46 @@ class Admin(AsyncioOnly):
             replication_factor=replication_factor,
             configs=[CreatableTopicConfig(name=key, value=str(value)) for key, value in (configs or {}).items()],
         )
-        response = await self._cluster.ask(CreateTopicsRequest(topics=[topic], timeout_ms=self._timeout_ms))
-        check(response.topics[0].error_code, f"creating topic {name}", response.topics[0].error_message)
-        await self._wait_for_leaders(name, response.topics[0].num_partitions)
+        request = CreateTopicsRequest(topics=[topic], timeout_ms=self._timeout_ms)
+        created = await self._change(f"creating topic {name}", request, lambda response: response.topics)
+        await self._wait_for_leaders(name, created.num_partitions)
 
     @bounded
     async def delete_topic(self, name: str) -> None:
         """Delete a topic with all its records."""
-        topics = [DeleteTopicState(name=name)]
-        response = await self._cluster.ask(DeleteTopicsRequest(topics=topics, timeout_ms=self._timeout_ms))
-        check(response.responses[0].error_code, f"deleting topic {name}", response.responses[0].error_message)
+        request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=self._timeout_ms)
+        await self._change(f"deleting topic {name}", request, lambda response: response.responses)
+        self._cluster.metadata.forget(name)
 
     @bounded
     async def add_partitions(self, name: str, total: int) -> None:
         """Increase a topic's partition count to ``total``. Keys may go to other partitions from then on."""
         topic = CreatePartitionsTopic(name=name, count=total, assignments=None)
-        response = await self._cluster.ask(CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms))
-        check(response.results[0].error_code, f"adding partitions to {name}", response.results[0].error_message)
+        request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms)
+        await self._change(f"adding partitions to {name}", request, lambda response: response.results)
         await self._wait_for_leaders(name, total)
 
     async def _wait_for_leaders(self, name: str, partitions: int) -> None:
         """Kafka answers before the partitions can be used."""
-        backoff = Backoff(self._cluster.request_timeout_s)
-        while True:
-            code = (await self._cluster.refresh([name])).get(name, 0)
+        what = f"waiting for the leaders of {name}"
+
+        async def attempt() -> None:
+            check((await self._cluster.refresh([name])).get(name, 0), what)
             topic = self._cluster.metadata.topics.get(name)
-            if topic is not None and len(topic.leaders) >= partitions and min(topic.leaders) >= 0:
-                return
-            problem = BrokerError(code or ErrorCode.LEADER_NOT_AVAILABLE, f"waiting for the leaders of {name}")
-            await backoff.wait("waiting for leaders", problem)
+            if topic is None or len(topic.leaders) < partitions or min(topic.leaders, default=-1) < 0:
+                raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, what)
+
+        await self._retry("waiting for leaders", attempt, [code for code in ErrorCode if code.is_retriable])
 
     @bounded
     async def describe_configs(self, topic: str) -> dict[str, Config]:
         """A topic's settings, by name."""
+        what = f"the settings of topic {topic}"
         resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=None)
-        response = await self._cluster.ask(DescribeConfigsRequest(resources=[resource], include_documentation=True))
-        (result,) = response.results
-        check(result.error_code, f"the settings of topic {topic}", result.error_message)
+        request = DescribeConfigsRequest(resources=[resource], include_documentation=True)
+        response = await self._retry(f"asking for {what}", lambda: self._cluster.ask(request))
+        result = the_one(response.results, what)
+        check(result.error_code, what, result.error_message)
         return {
             each.name: Config(each.name, each.value, each.config_source != SET_FOR_TOPIC, each.documentation)
             for each in result.configs
@@ -272,12 +329,14 @@ class Admin(AsyncioOnly):
     async def alter_configs(self, topic: str, configs: Mapping[str, str | None]) -> None:
         """Change settings of a topic. None resets one to its default. Either all are changed or none."""
         changes = [
-            AlterableConfig(name=name, config_operation=DELETE if value is None else SET, value=value)
+            AlterableConfig(name=name, config_operation=DELETE, value=None)
+            if value is None
+            else AlterableConfig(name=name, config_operation=SET, value=str(value))
             for name, value in configs.items()
         ]
         resource = AlterConfigsResource(resource_type=TOPIC, resource_name=topic, configs=changes)
-        response = await self._cluster.ask(IncrementalAlterConfigsRequest(resources=[resource]))
-        check(response.responses[0].error_code, f"changing topic {topic}", response.responses[0].error_message)
+        request = IncrementalAlterConfigsRequest(resources=[resource])
+        await self._change(f"changing topic {topic}", request, lambda response: response.responses)
 
     @bounded
     async def find_offsets(
@@ -287,10 +346,14 @@ class Admin(AsyncioOnly):
 
         Pass ``partitions`` to query only some of them, such as when the leaders of the others are down.
         """
-        if partitions is None:
-            partitions = range(len((await self.describe_topics(topic))[0].partitions))
         timestamp = timestamp_of(at)
-        return await find_offsets(self._cluster, {TopicPartition(topic, number): timestamp for number in partitions})
+        present = range(len((await self.describe_topics(topic))[0].partitions))
+        wanted = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
+        for where in wanted:
+            if where.partition not in present:
+                message = f"{topic} has {len(present)} partitions, numbered from 0"
+                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+        return await find_offsets(self._cluster, dict.fromkeys(wanted, timestamp))
 
     @bounded
     async def describe_segments(self, topic: str) -> list[Segment]:
@@ -302,30 +365,40 @@ class Admin(AsyncioOnly):
         >>> segment.first_offset, segment.end_offset
         (0, None)
         """
+        try:
+            return await self._retry(f"describing topic {topic}", lambda: self._find_segments(topic))
+        except ConnectError as error:
+            if error.reason != ConnectError.VERSION:
+                raise
+        await self.describe_topics(topic)  # a Kafka that lacks the request still knows whether the topic exists
+        return []
+
+    async def _find_segments(self, topic: str) -> list[Segment]:
         segments: list[Segment] = []
-        cursor = None
+        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
         while True:
-            request = DescribeTopicPartitionsRequest(
-                topics=[TopicRequest(name=topic)], cursor=cursor, include_segments=True
-            )
             response = await self._cluster.ask(request)
             for found in response.topics:
                 check(found.error_code, f"topic {topic}")
                 for part in found.partitions:
                     segments += [_segment(part.partition_index, each) for each in part.segments]
-            cursor = response.next_cursor
-            if cursor is None:
+            request.cursor = response.next_cursor
+            if request.cursor is None:
                 return segments
 
     @bounded
     async def list_groups(self) -> dict[str, str]:
         """All groups, with the state of each."""
-        await self._cluster.refresh(())
-        nodes = list(self._cluster.metadata.nodes)
-        responses = await asyncio.gather(*(self._cluster.ask_node(node, ListGroupsRequest()) for node in nodes))
-        for response in responses:
-            check(response.error_code, "listing groups")
-        return {each.group_id: each.group_state for response in responses for each in response.groups}
+
+        async def attempt() -> dict[str, str]:
+            await self._cluster.refresh(())
+            nodes = list(self._cluster.metadata.nodes)
+            responses = await asyncio.gather(*(self._cluster.ask_node(node, ListGroupsRequest()) for node in nodes))
+            for response in responses:
+                check(response.error_code, "listing groups")
+            return {each.group_id: each.group_state for response in responses for each in response.groups}
+
+        return await self._retry("listing groups", attempt, STILL_LOADING)
 
     @bounded
     async def describe_group(self, group: str) -> GroupDescription:
@@ -334,18 +407,21 @@ class Admin(AsyncioOnly):
         response = await self._cluster.ask_coordinator(
             group, request, lambda answer: [each.error_code for each in answer.groups]
         )
-        (found,) = response.groups
+        found = the_one(response.groups, f"group {group}")
         check(found.error_code, f"group {group}", found.error_message)
         if found.group_state == "Dead":  # how older brokers report a missing group
             raise BrokerError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group}")
         coordinator = await self._cluster.coordinator(group)
-        members = tuple(_member(each) for each in found.members)
+        members = tuple(_member(each, found.protocol_type) for each in found.members)
         return GroupDescription(group, found.group_state, found.protocol_data, coordinator, members)
 
     @bounded
     async def group_offsets(self, group: str) -> dict[TopicPartition, int]:
-        """A group's committed offsets: the next record that it will read from each partition."""
-        return await fetch_committed(self._cluster, group, None)
+        """A group's committed offsets: the next record that it will read from each partition.
+
+        Offsets in a transaction that is still open don't count yet.
+        """
+        return await fetch_committed(self._cluster, group, None, require_stable=False)
 
     @bounded
     async def reset_group(self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str) -> None:
@@ -362,7 +438,13 @@ class Admin(AsyncioOnly):
                 raise ValueError("name the topics to reset")
             found = await asyncio.gather(*(self.find_offsets(topic, offsets) for topic in topics))
             offsets = {each: offset for part in found for each, offset in part.items()}
-        await commit(self._cluster, group, offsets)
+        what, wanted = f"resetting group {group}", offsets
+        try:
+            await self._retry(what, lambda: commit(self._cluster, group, wanted), [ErrorCode.REBALANCE_IN_PROGRESS])
+        except BrokerError as error:
+            if error.code not in HAS_MEMBERS:
+                raise
+            raise BrokerError(error.code, what, "stop the group's members first") from None
 
     @bounded
     async def delete_group(self, group: str) -> None:
@@ -372,12 +454,13 @@ class Admin(AsyncioOnly):
             DeleteGroupsRequest(groups_names=[group]),
             lambda answer: [each.error_code for each in answer.results],
         )
-        check(response.results[0].error_code, f"deleting group {group}", response.results[0].error_message)
+        result = the_one(response.results, f"deleting group {group}")
+        check(result.error_code, f"deleting group {group}", result.error_message)
 
     @bounded
     async def describe_cluster(self) -> ClusterDescription:
         """The nodes, and where clients reach them."""
-        await self._cluster.refresh(())
+        await self._retry("describing the cluster", lambda: self._cluster.refresh(()))
         metadata = self._cluster.metadata
         return ClusterDescription(metadata.cluster_id, metadata.controller_id, tuple(metadata.nodes.values()))
 
@@ -393,8 +476,12 @@ def _topic(found: Any) -> TopicDescription:
     return TopicDescription(found.name, found.topic_id, found.is_internal, tuple(partitions))
 
 
-def _member(found: Any) -> MemberDescription:
-    partitions = decode_assignment(found.member_assignment)
+def _member(found: Any, protocol_type: str) -> MemberDescription:
+    try:
+        partitions = decode_assignment(found.member_assignment) if protocol_type in CONSUMER_PROTOCOLS else ()
+    except (MalformedMessage, UnsupportedVersion) as error:  # the group's leader can store any bytes
+        log.warning("the assignment of member %s can't be read: %s", found.member_id, error)
+        partitions = ()
     return MemberDescription(found.member_id, found.group_instance_id, found.client_id, found.client_host, partitions)
 
 

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import ssl
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable
 from functools import wraps
 from typing import Any, TypeVar, cast
 
-from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive
+from walrusmq.client.addresses import address_text, parse_addresses
+from walrusmq.client.connection import MAX_THROTTLE_S, SILENCE_S, Connection
+from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive, the_one
 from walrusmq.client.login import Login
 from walrusmq.client.metadata import Metadata, Node, Topic, can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
-from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
-DEFAULT_PORT = 9092
 CONNECT_TIMEOUT_S = 4.0
 """The timeout per address. A missing broker must be reported within five seconds."""
 HEAD_START_S = 0.25
@@ -39,31 +40,6 @@ R = TypeVar("R")
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
-def parse_addresses(servers: str | Iterable[str]) -> list[tuple[str, int]]:
-    """Parse ``"host:port,host:port"`` or a list of addresses. A bare port means this machine. Raises ValueError.
-
-    >>> parse_addresses("localhost,[::1]:19092,9192")
-    [('localhost', 9092), ('::1', 19092), ('127.0.0.1', 9192)]
-    """
-    if isinstance(servers, Mapping) or not isinstance(servers, Iterable):
-        raise TypeError(f'the first argument must be an address like "localhost:9092", not {type(servers).__name__}')
-    texts = [text for each in ([servers] if isinstance(servers, str) else servers) for text in each.split(",")]
-    addresses = []
-    for text in map(str.strip, texts):
-        host, colon, port = text.rpartition(":")
-        if text.isdecimal():  # as in the broker's setting `listen`
-            host = "127.0.0.1"
-        elif not colon or text.endswith("]"):
-            host, port = text, str(DEFAULT_PORT)
-        host = host.removeprefix("[").removesuffix("]")
-        if not host or not port.isdecimal() or not 0 < int(port) < 1 << 16:
-            raise ValueError(f"{text!r} isn't an address like localhost:{DEFAULT_PORT}")
-        addresses.append((host, int(port)))
-    if not addresses:
-        raise ValueError("no broker address was given")
-    return addresses
-
-
 class Backoff:
     """Exponential backoff with a deadline."""
 
@@ -83,7 +59,9 @@ class Backoff:
         """Wait before the next attempt. Raises ``problem``, or Timeout if there is none, when no time is left."""
         if self.left_s <= self._next_s or (isinstance(problem, ConnectError) and not problem.is_retriable):
             raise problem or Timeout(f"{what} took longer than {self._timeout_s:g} s")
-        if isinstance(problem, ConnectError) and self._next_s == LAST_BACKOFF_S and not self._has_warned:
+        is_lasting = self._timeout_s - self.left_s >= SILENCE_S
+        is_down = isinstance(problem, ConnectError) and self._next_s == LAST_BACKOFF_S
+        if problem is not None and (is_lasting or is_down) and not self._has_warned:
             self._has_warned = True
             log.warning("still %s: %s", what, problem)
         await asyncio.sleep(self._next_s)
@@ -91,19 +69,37 @@ class Backoff:
 
 
 def bounded(method: Method) -> Method:
-    """Limit a client's method to ``request_timeout_ms`` as a whole, however many requests and retries it needs."""
+    """Limit a client's method to ``request_timeout_ms`` as a whole, however many requests and retries it needs.
+
+    If a broker asks for a pause, the time counts from the end of that pause.
+    """
 
     @wraps(method)
     async def call(client: Any, *args: Any, **kwargs: Any) -> Any:
-        timeout_s = client._cluster.request_timeout_s
-        limit = asyncio.timeout(timeout_s + GRACE_S)
+        cluster: Cluster = client._cluster
+        loop, limit_s = asyncio.get_running_loop(), cluster.request_timeout_s + GRACE_S
+        latest = loop.time() + limit_s + MAX_THROTTLE_S
+        limit = asyncio.timeout(None)
+        timer: asyncio.TimerHandle
+
+        def expire() -> None:
+            nonlocal timer
+            deadline = min(cluster.throttled_until + limit_s, latest)
+            if deadline > loop.time():
+                timer = loop.call_at(deadline, expire)
+            else:
+                limit.reschedule(loop.time())
+
+        timer = loop.call_later(limit_s, expire)
         try:
             async with limit:
                 return await method(client, *args, **kwargs)
         except TimeoutError:
             if not limit.expired():
                 raise
-        name = method.__name__.strip("_")
+        finally:
+            timer.cancel()
+        name, timeout_s = method.__name__.strip("_"), cluster.request_timeout_s
         raise Timeout(f"{name} took longer than {timeout_s:g} s: check the brokers, or raise request_timeout_ms")
 
     return cast("Method", call)
@@ -126,10 +122,16 @@ class Cluster:
         check_positive(request_timeout_ms=request_timeout_ms)
         self.metadata = Metadata()
         self.request_timeout_s = request_timeout_ms / 1000
-        self._bootstrap = parse_addresses(bootstrap_servers)
         self._client_id = client_id
         self._ssl_context = ssl_context
         self._login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password)
+        addresses = parse_addresses(bootstrap_servers)
+        for each in addresses:
+            if each.needs_tls and ssl_context is None:
+                raise ValueError(f"{each} needs TLS: pass ssl_context=ssl.create_default_context()")
+            if each.needs_login and self._login is None:
+                raise ValueError(f"{each} needs a login: pass sasl_plain_username and sasl_plain_password")
+        self._bootstrap = [(each.host, each.port) for each in addresses]
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
@@ -150,8 +152,9 @@ class Cluster:
             raise
 
     async def _learn_nodes(self) -> None:
+        """A cluster without live nodes is no reason to fail yet: the client may be here to find out why."""
         try:
-            await self.refresh(())
+            self._take(await self.ask(MetadataRequest(topics=[])))
         except ConnectError as error:
             if error.reason != ConnectError.LOST or self._login is not None:
                 raise
@@ -176,6 +179,11 @@ class Cluster:
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
+
+    @property
+    def throttled_until(self) -> float:
+        """When the last pause that a broker has asked for ends, by the event loop's clock."""
+        return max((each.throttled_until for each in self._connections.values()), default=-math.inf)
 
     async def ask(self, request: Any, *, version: int | None = None) -> Any:
         """Ask any node. Raises ConnectError."""
@@ -324,10 +332,38 @@ class Cluster:
         await asyncio.sleep(0)  # let other callers add their topics
         wanted, _ = self._next_refresh.pop(create)
         topics = [MetadataRequestTopic(name=name) for name in wanted]
-        response = await self.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=create))
-        errors = self.metadata.take(response)
+        response = await self.describe(MetadataRequest(topics=topics, allow_auto_topic_creation=create))
+        return {each.name: each.error_code for each in response.topics if each.error_code and each.name is not None}
+
+    async def describe(self, request: MetadataRequest) -> MetadataResponse:
+        """Ask until a response names live nodes, and apply it to the metadata. Raises a ClientError."""
+        backoff = Backoff(self.request_timeout_s)
+        while True:
+            response: MetadataResponse = await self.ask(request)
+            if self._take(response):
+                return response
+            why = "the broker knows no live node: the cluster is starting, or has lost its majority"
+            if response.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
+                why = "the broker says to start again from the bootstrap addresses"
+                self._start_again(ConnectError(ConnectError.LOST, "", why))
+            elif response.error_code:
+                why = str(BrokerError(response.error_code, "describing the cluster"))
+            await backoff.wait("asking for metadata", ConnectError(ConnectError.OTHER, "", why))
+
+    def _take(self, response: MetadataResponse) -> bool:
+        """Apply a response, unless it says nothing about the cluster."""
+        if response.error_code or not response.brokers:
+            return False
+        self.metadata.take(response)
         self._name_first_connection()
-        return errors
+        return True
+
+    def _start_again(self, why: ConnectError) -> None:
+        """Forget all nodes, so that the next request goes to a bootstrap address (KIP-1102)."""
+        for connection in self._connections.values():
+            connection.close(why)
+        self._connections.clear()
+        self.metadata.nodes.clear()
 
     def _name_first_connection(self) -> None:
         """File the first connection under its node, now that the nodes are known."""
@@ -335,7 +371,7 @@ class Cluster:
         if connection is None:
             return
         for node in self.metadata.nodes.values():
-            if f"{node.host}:{node.port}" == connection.address and (node.node_id, "") not in self._connections:
+            if address_text(node.host, node.port) == connection.address and (node.node_id, "") not in self._connections:
                 self._connections[node.node_id, ""] = connection
                 return
         self._connections[UNKNOWN_NODE, ""] = connection
@@ -384,7 +420,7 @@ class Cluster:
         backoff = Backoff(self.request_timeout_s)
         while True:
             response = await self.ask(FindCoordinatorRequest(coordinator_keys=[group], key_type=GROUP_COORDINATOR))
-            (found,) = response.coordinators
+            found = the_one(response.coordinators, f"finding the coordinator of group {group}")
             if not found.error_code:
                 self.metadata.nodes[found.node_id] = Node(found.node_id, found.host, found.port)
                 self._coordinators[group] = found.node_id

@@ -40,7 +40,7 @@ def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
 
 
 async def fetch_committed(
-    cluster: Cluster, group: str, partitions: Iterable[TopicPartition] | None
+    cluster: Cluster, group: str, partitions: Iterable[TopicPartition] | None, *, require_stable: bool = True
 ) -> dict[TopicPartition, int]:
     """The committed offsets of these partitions, or of all. Those without one are left out. Raises a ClientError."""
     topics = None
@@ -49,7 +49,9 @@ async def fetch_committed(
             OffsetFetchRequestTopics(name=name, partition_indexes=numbers)
             for name, numbers in by_topic(partitions).items()
         ]
-    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=topics)], require_stable=True)
+    request = OffsetFetchRequest(
+        groups=[OffsetFetchRequestGroup(group_id=group, topics=topics)], require_stable=require_stable
+    )
 
     def codes(response: OffsetFetchResponse) -> list[int]:
         return [each.error_code for each in response.groups]

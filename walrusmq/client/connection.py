@@ -1,15 +1,18 @@
-"""One connection to a broker: frames, correlation ids, versions, and a deadline for each request."""
+"""One connection to a broker: frames, correlation ids, versions, throttling, and a deadline for each request."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import ssl
 import struct
 from collections import deque
+from dataclasses import dataclass
 from socket import gaierror
 from typing import Any, NamedTuple, cast
 
+from walrusmq.client.addresses import address_text
 from walrusmq.client.errors import ConnectError
 from walrusmq.client.login import Login, LoginFailed
 from walrusmq.protocol.codec import codec
@@ -29,10 +32,18 @@ RECEIVE_BUFFER_BYTES = 64 << 10
 """Responses up to this size share one buffer. A larger one gets its own, of exactly its size."""
 SILENCE_S = 3.0
 """A warning is logged if a broker with a pending request is silent for this long."""
+MAX_THROTTLE_S = 600.0
+"""The longest pause that a broker can ask for. A wrong number must not stop a client for days."""
+WRONG_NAME = frozenset({62, 64})
+"""OpenSSL's codes for a certificate that is for another host name or IP address."""
+WRONG_TIME = frozenset({9, 10})
+"""OpenSSL's codes for a certificate that isn't valid yet, or has expired."""
+CLIENT_CERTIFICATE = "it may expect a client certificate, or reject this one (ssl_context.load_cert_chain)"
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have joined."""
 SASL_HANDSHAKE = 17
 API_VERSIONS = 18
+ERROR_CODE_BYTES = 2
 FIRST_VERSION_WITH_A_NAME = 3
 """The first ApiVersions version that names the client (Kafka 2.4). Older brokers return error 35."""
 VERSIONS = {0: (3, 12), 8: (2, 9), 9: (8, 9), 10: (4, 6), 20: (6, 6)}
@@ -42,7 +53,6 @@ and OffsetFetch identify topics by id. The other APIs had a different form befor
 log = logging.getLogger("walrusmq.client")
 
 _INT32 = struct.Struct(">i")
-_ERROR_CODE = struct.Struct(">h")
 
 
 class Frames:
@@ -94,26 +104,43 @@ class Frames:
         self._own[: self._filled] = self._shared[start : start + self._filled]
 
 
-class Unanswered(NamedTuple):
-    """A request that has been sent."""
+@dataclass(slots=True)
+class Unanswered:
+    """A request that a caller waits for. Its time runs once it is sent."""
 
     correlation_id: int
     answer: asyncio.Future[Any]
     api_key: int
     version: int
-    deadline: float
+    deadline: float = math.inf
+
+
+class Held(NamedTuple):
+    """A request that waits for the end of a pause."""
+
+    request: Unanswered
+    frame: bytes
+    timeout_s: float
+    expects_answer: bool
 
 
 class Connection(asyncio.BufferedProtocol):
     """A connection that pipelines requests. Brokers respond in request order.
 
     If a response is late, the connection is closed, and all its unanswered requests fail with a ConnectError.
+    A broker that enforces a quota asks for a pause, and reads nothing meanwhile (KIP-219). Requests are held until the
+    pause ends, and it doesn't count against their timeouts.
     """
 
     def __init__(self, address: str, client_id: str) -> None:
         self.address = address
         self.lost: ConnectError | None = None
         """Why the connection is closed; None while it is open."""
+        self.throttled_until = -math.inf
+        """When the last pause ends, by the event loop's clock."""
+        self._held: deque[Held] = deque()
+        self._pause: asyncio.TimerHandle | None = None
+        self._has_reported_pause = False
         self._client_id = client_id
         self._loop = asyncio.get_running_loop()
         self._frames = Frames()
@@ -140,13 +167,12 @@ class Connection(asyncio.BufferedProtocol):
         login: Login | None = None,
     ) -> Connection:
         """Connect, learn the broker's versions, and log in. Raises ConnectError."""
-        address = f"{host}:{port}"
+        address = address_text(host, port)
         connection = cls(address, client_id)
-        loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(timeout_s):
-                await loop.create_connection(lambda: connection, host, port, ssl=ssl_context)
-                await connection._learn_versions(timeout_s)
+                await connection._connect(host, port, ssl_context)
+                await connection._learn_versions(timeout_s, has_tls=ssl_context is not None)
                 if login is not None:
                     await connection._log_in(login, timeout_s)
         except LoginFailed as error:
@@ -165,7 +191,15 @@ class Connection(asyncio.BufferedProtocol):
             raise
         return connection
 
-    async def _learn_versions(self, timeout_s: float) -> None:
+    async def _connect(self, host: str, port: int, ssl_context: ssl.SSLContext | None) -> None:
+        try:
+            await self._loop.create_connection(lambda: self, host, port, ssl=ssl_context)
+        except OSError:  # some of them are ValueErrors too
+            raise
+        except (ValueError, OverflowError):  # the resolver refuses names like a..b, and ports out of range
+            raise ConnectError(ConnectError.NAME, self.address, "that isn't a valid host name and port") from None
+
+    async def _learn_versions(self, timeout_s: float, *, has_tls: bool) -> None:
         from walrusmq import __version__
 
         request = ApiVersionsRequest(client_software_name="walrusmq", client_software_version=__version__)
@@ -175,6 +209,8 @@ class Connection(asyncio.BufferedProtocol):
             if error.reason != ConnectError.LOST:
                 raise
             message = "closed the connection at once: it may expect TLS (ssl_context=...), or may not be a Kafka broker"
+            if has_tls:  # with TLS 1.3, a broker checks the client's certificate only after the handshake
+                message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
         self._versions = {each.api_key: (each.min_version, each.max_version) for each in response.api_keys}
 
@@ -197,16 +233,21 @@ class Connection(asyncio.BufferedProtocol):
             )
         await login.run(exchange)
 
-    def version(self, api_key: int) -> int:
-        """The latest version of an API that both sides support. Raises ConnectError if there is none."""
+    def version(self, api_key: int, wanted: int | None = None) -> int:
+        """The latest version of an API that both sides support, or ``wanted``. Raises ConnectError if there is none."""
         api = API_BY_KEY[api_key]
+        if api_key not in self._versions:
+            raise ConnectError(ConnectError.VERSION, self.address, f"the broker doesn't offer {api.name} requests")
         needed, latest = VERSIONS.get(api_key, (api.min_version, api.max_version))
-        lowest, highest = self._versions.get(api_key, (0, -1))
+        if wanted is not None:
+            needed = latest = wanted
+        lowest, highest = self._versions[api_key]
         version = min(latest, highest)
         if version < max(needed, lowest):
-            offered = f"only versions {lowest} to {highest}" if highest >= 0 else "nothing"
-            message = f"the broker offers {offered} of {api.name}; this client needs version {needed} (Kafka 3.0)"
-            raise ConnectError(ConnectError.VERSION, self.address, message)
+            need = f"version {needed}" + (f" to {latest}" if latest > needed else "")
+            advice = " (Kafka 3.0)" if wanted is None and highest < needed else ""
+            message = f"the broker offers only versions {lowest} to {highest} of {api.name}; this client needs {need}"
+            raise ConnectError(ConnectError.VERSION, self.address, message + advice)
         return version
 
     def send(
@@ -214,15 +255,14 @@ class Connection(asyncio.BufferedProtocol):
     ) -> asyncio.Future[Any]:
         """Send a request. The future resolves to the decoded response, or a ConnectError.
 
-        Raises ConnectError if the connection is closed, and UnencodableMessage if the broker's version is too old for
-        the request's fields.
+        Raises ConnectError if the connection is closed or the broker doesn't offer the request, and UnencodableMessage
+        if the broker's version is too old for the request's fields.
         """
         if self.lost is not None or self._transport is None:
             raise self.lost or ConnectError(ConnectError.LOST, self.address, "not connected")
         api_key = schema_of(type(request)).api_key
         assert api_key is not None
-        if version is None:
-            version = self.version(api_key)
+        version = self.version(api_key, version)
         self._correlation_id = correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         header = RequestHeader(
             api_key=api_key, api_version=version, correlation_id=correlation_id, client_id=self._client_id
@@ -232,17 +272,24 @@ class Connection(asyncio.BufferedProtocol):
         codec(type(request), version).encode_parts(request, parts)
         parts[0] = _INT32.pack(sum(map(len, parts)))
         answer = self._loop.create_future()
-        self._transport.write(b"".join(parts))
-        if expects_answer or self._is_congested:
-            if not self._unanswered and not self._unwritten:
-                self._heard_at = self._loop.time()  # silence only counts while a request is pending
-            deadline = self._loop.time() + timeout_s
-            waiting = self._unanswered if expects_answer else self._unwritten
-            waiting.append(Unanswered(correlation_id, answer, api_key, version, deadline))
-            self._watch_until(deadline)
+        unsent = Unanswered(correlation_id, answer, api_key, version)
+        if self._pause is None:
+            self._write(unsent, b"".join(parts), timeout_s, expects_answer)
         else:
-            answer.set_result(None)
+            self._held.append(Held(unsent, b"".join(parts), timeout_s, expects_answer))
         return answer
+
+    def _write(self, request: Unanswered, frame: bytes, timeout_s: float, expects_answer: bool) -> None:
+        assert self._transport is not None
+        self._transport.write(frame)
+        if not expects_answer and not self._is_congested:
+            request.answer.set_result(None)
+            return
+        if not self._unanswered and not self._unwritten:
+            self._hear()  # silence only counts while a request is pending
+        request.deadline = self._loop.time() + timeout_s
+        (self._unanswered if expects_answer else self._unwritten).append(request)
+        self._watch_until(request.deadline)
 
     def close(self, why: ConnectError | None = None) -> None:
         """Close the connection. Unanswered requests fail. Without a reason, buffered data is still sent."""
@@ -253,8 +300,11 @@ class Connection(asyncio.BufferedProtocol):
                 self._transport.close()
             else:
                 self._transport.abort()
-        if self._watch is not None:
-            self._watch.cancel()
+        for timer in (self._watch, self._pause):
+            if timer is not None:
+                timer.cancel()
+        while self._held:
+            self._unwritten.append(self._held.popleft().request)
         while waiting := self._unanswered or self._unwritten:
             answer = waiting.popleft().answer
             if not answer.done():
@@ -287,6 +337,34 @@ class Connection(asyncio.BufferedProtocol):
                 log.warning("%s has been silent for %g s, and owes an answer to %s", self.address, SILENCE_S, name)
         self._watch_until(first.deadline)
 
+    def _hear(self) -> None:
+        """Count silence from now, or from the end of a pause."""
+        self._heard_at = max(self._loop.time(), self.throttled_until)
+
+    def _throttle(self, pause_s: float) -> None:
+        """Send nothing for this long, and give the requests that are under way as much more time."""
+        now = self._loop.time()
+        added_s = now + pause_s - max(now, self.throttled_until)
+        if added_s <= 0:
+            return
+        if pause_s >= SILENCE_S and not self._has_reported_pause:
+            self._has_reported_pause = True
+            log.warning("%s asks for a pause of %g s: this client is over its quota", self.address, pause_s)
+        self.throttled_until = now + pause_s
+        self._hear()
+        for each in (*self._unanswered, *self._unwritten):
+            each.deadline += added_s
+        if self._pause is not None:
+            self._pause.cancel()
+        self._pause = self._loop.call_at(self.throttled_until, self._end_pause)
+
+    def _end_pause(self) -> None:
+        self._pause = None
+        while self._held:
+            held = self._held.popleft()
+            if not held.request.answer.done():  # else the caller has given up
+                self._write(*held)
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)  # uvloop's transports aren't subclasses
         self._transport.set_write_buffer_limits(1, 0)
@@ -296,15 +374,17 @@ class Connection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._is_congested = False
-        self._heard_at = self._loop.time()
+        self._hear()
         while self._unwritten:
-            self._unwritten.popleft().answer.set_result(None)
+            answer = self._unwritten.popleft().answer
+            if not answer.done():
+                answer.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._frames.room()
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._heard_at = self._loop.time()
+        self._hear()
         self._has_warned = False
         try:
             for frame in self._frames.take(nbytes):
@@ -319,23 +399,21 @@ class Connection(asyncio.BufferedProtocol):
     def _take(self, frame: bytes | memoryview) -> None:
         if not self._unanswered:
             raise MalformedMessage("an unexpected response")
-        correlation_id, answer, api_key, version, _ = self._unanswered[0]  # removed once the response matches
+        request = self._unanswered[0]  # if the response is malformed, it fails with the connection
+        api_key, version = request.api_key, request.version
         header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
-        if header.correlation_id != correlation_id:
-            raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {correlation_id}")
-        self._unanswered.popleft()
-        if answer.done():  # the caller was cancelled
-            return
-        if api_key == API_VERSIONS and _ERROR_CODE.unpack_from(frame, body_at)[0]:
+        if header.correlation_id != request.correlation_id:
+            raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {request.correlation_id}")
+        if api_key == API_VERSIONS and any(frame[body_at : body_at + ERROR_CODE_BYTES]):
             message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"
-            answer.set_exception(ConnectError(ConnectError.VERSION, self.address, message))
+            self.close(ConnectError(ConnectError.VERSION, self.address, message))
             return
-        try:
-            response, _ = codec(API_BY_KEY[api_key].response, version).decode(frame, body_at)
-        except MalformedMessage as error:
-            answer.set_exception(self._not_kafka(str(error)))
-            raise
-        answer.set_result(response)
+        response, _ = codec(API_BY_KEY[api_key].response, version).decode(frame, body_at)
+        self._unanswered.popleft()
+        if (pause_ms := getattr(response, "throttle_time_ms", 0)) > 0:
+            self._throttle(min(pause_ms / 1000, MAX_THROTTLE_S))
+        if not request.answer.done():  # else the caller was cancelled
+            request.answer.set_result(response)
 
     def _not_kafka(self, problem: str) -> ConnectError:
         start = self._frames.start()
@@ -350,12 +428,25 @@ def _explained(error: OSError, address: str, ssl_context: ssl.SSLContext | None)
     if isinstance(error, gaierror):
         return ConnectError(ConnectError.NAME, address, "the host name can't be resolved; check its spelling and DNS")
     if isinstance(error, ssl.SSLCertVerificationError):
-        message = f"the broker's certificate isn't trusted: {error.verify_message}; load its CA into ssl_context"
+        advice = "load its CA into ssl_context"
+        if error.verify_code in WRONG_NAME:
+            advice = "connect with a name that the certificate has, or add this name to it"
+        elif error.verify_code in WRONG_TIME:
+            advice = "renew it, or check this machine's clock"
+        message = f"the broker's certificate isn't trusted: {error.verify_message.rstrip('.')}; {advice}"
         return ConnectError(ConnectError.TLS, address, message)
     if isinstance(error, ssl.SSLError) and "ALERT" in str(error):
-        message = f"the port refused the TLS handshake ({error.reason}): check the settings, or leave ssl_context out"
+        advice = "check the settings, or leave ssl_context out"
+        if any(word in str(error) for word in ("CERTIFICATE", "UNKNOWN_CA")):
+            advice = CLIENT_CERTIFICATE
+        elif "HANDSHAKE_FAILURE" in str(error):  # TLS 1.2 has no alert for a missing certificate
+            advice = f"{CLIENT_CERTIFICATE}; or {advice}"
+        message = f"the port refused the TLS handshake ({error.reason}): {advice}"
         return ConnectError(ConnectError.TLS, address, message)
-    if ssl_context is not None and isinstance(error, (ssl.SSLError, ConnectionResetError)):
+    if ssl_context is not None and isinstance(error, (ssl.SSLEOFError, ConnectionResetError)):
+        message = "the port ended the TLS handshake: if it doesn't speak TLS, leave ssl_context out"
+        return ConnectError(ConnectError.TLS, address, f"{message}; or {CLIENT_CERTIFICATE}")
+    if isinstance(error, ssl.SSLError):
         return ConnectError(ConnectError.TLS, address, "the port doesn't speak TLS: leave ssl_context out")
     if isinstance(error, ConnectionRefusedError) or "Multiple exceptions" in str(error):
         return ConnectError(ConnectError.REFUSED, address, "nothing listens there: start the broker, or check the port")

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.error_codes import ErrorCode
+
+T = TypeVar("T")
 
 
 class ClientError(Exception):
@@ -33,7 +36,7 @@ class ConnectError(ClientError):
     NOT_KAFKA = "not kafka"
     """The server isn't a Kafka broker."""
     VERSION = "version"
-    """The broker is too old for these clients."""
+    """The broker is too old for these clients, or doesn't offer this request."""
     LOST = "lost"
     """The connection was lost. Requests in flight may have taken effect."""
     OTHER = "other"
@@ -97,6 +100,8 @@ class Unreadable(ClientError):
 _HINTS = {
     ErrorCode.LEADER_NOT_AVAILABLE: "the node that leads it is down or still starting",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "create it with Admin.create_topic",
+    ErrorCode.NON_EMPTY_GROUP: "stop the group's members first",
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED: "the broker's quota allows no more for now",
     ErrorCode.MESSAGE_TOO_LARGE: "send less at once, or raise the topic's max.message.bytes",
     ErrorCode.NOT_ENOUGH_REPLICAS: "too few nodes are up for the topic's min.insync.replicas",
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "the broker's ACLs don't allow this",
@@ -110,6 +115,13 @@ def check(code: int, what: str, message: str | None = None) -> None:
     """Raise a BrokerError unless ``code`` is 0. ``what`` names the thing that was refused."""
     if code:
         raise BrokerError(code, what, message)
+
+
+def the_one(results: Sequence[T], what: str) -> T:
+    """The result of a request about one thing. Raises a BrokerError if the broker sent none, or several."""
+    if len(results) != 1:
+        raise BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, what, f"the broker sent {len(results)} results, not one")
+    return results[0]
 
 
 def check_positive(**settings: int) -> None:

@@ -78,17 +78,15 @@ class Metadata:
         self.topics: dict[str, Topic] = {}
         self._names: dict[bytes, str] = {}
 
-    def take(self, response: MetadataResponse) -> dict[str, int]:
-        """Apply a response. Returns the error codes of the topics that it has no leaders for."""
+    def take(self, response: MetadataResponse) -> None:
+        """Apply a response. Topics that it reports an error for are forgotten."""
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id
         self.nodes = {each.node_id: Node(each.node_id, each.host, each.port, each.rack) for each in response.brokers}
-        errors = {}
         for each in response.topics:
             if each.name is None:
                 continue
             if each.error_code:
-                errors[each.name] = each.error_code
                 self.forget(each.name)
                 continue
             partitions = sorted(each.partitions, key=lambda partition: partition.partition_index)
@@ -101,7 +99,6 @@ class Metadata:
             self.topics[each.name] = topic
             if each.topic_id != NO_TOPIC_ID:
                 self._names[each.topic_id] = each.name
-        return errors
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
         """Keep a known leader if its epoch is newer, because a response may be older than a hint."""

@@ -29,7 +29,7 @@ def timestamp_of(moment: Moment) -> int:
     (-2, 1704067200000)
     """
     if isinstance(moment, datetime.datetime):
-        return int(moment.timestamp() * 1000)
+        return max(int(moment.timestamp() * 1000), 0)  # negative timestamps have special meanings
     if isinstance(moment, int) and moment >= 0:
         return moment
     if moment in ("earliest", "latest"):
@@ -48,24 +48,28 @@ async def find_offsets(cluster: Cluster, wanted: Mapping[TopicPartition, int]) -
         found.update(some)
         if problem is None:
             return found
+        if not problem.is_retriable:
+            raise problem
         await backoff.wait("finding offsets", problem)
 
 
 async def find_some_offsets(
     cluster: Cluster, wanted: Mapping[TopicPartition, int]
 ) -> tuple[dict[TopicPartition, int], ClientError | None]:
-    """Try once. Returns the offsets found, and why the rest failed. Raises errors that aren't retriable."""
+    """Try once. Returns the offsets found, and why the rest failed. Raises a leader's final errors."""
     by_leader: dict[int, dict[TopicPartition, int]] = defaultdict(dict)
+    codes: dict[str, int] = {}
     if unknown := {where.topic for where in wanted if cluster.metadata.leader(*where) is None}:
         try:
-            await cluster.refresh(unknown)
+            codes = await cluster.refresh(unknown)
         except ConnectError as error:
             return {}, error
     problem: ClientError | None = None
     for where, timestamp in wanted.items():
         leader = cluster.metadata.leader(*where)
         if leader is None:
-            problem = BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"finding an offset of {where}")
+            code = codes.get(where.topic, ErrorCode.LEADER_NOT_AVAILABLE)
+            problem = BrokerError(code, f"finding an offset of {where}")
         else:
             by_leader[leader][where] = timestamp
     found: dict[TopicPartition, int] = {}
@@ -98,14 +102,17 @@ async def _ask_leader(
         for where in wanted:
             cluster.metadata.lose_leader(*where)  # another node may have taken over
         raise
+    results = {(topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions}
     problem = None
-    for topic_result in response.topics:
-        for result in topic_result.partitions:
-            where = TopicPartition(topic_result.name, result.partition_index)
-            if result.error_code:
-                cluster.metadata.lose_leader(*where)
-                problem = BrokerError(result.error_code, f"finding an offset of {where}")
-            else:
-                found[where] = result.offset
+    for where, timestamp in wanted.items():
+        result, what = results.get(where), f"finding an offset of {where}"
+        if result is not None and result.error_code:
+            cluster.metadata.lose_leader(*where)
+            if problem is None or problem.is_retriable:
+                problem = BrokerError(result.error_code, what)
+        elif result is None or (result.offset < 0 and timestamp == LATEST):
+            problem = BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, what, "the broker's answer has no offset")
+        else:
+            found[where] = result.offset
     if problem is not None:
         raise problem
