@@ -6,7 +6,7 @@ Lookups bisect over the chain's facts: their cost hardly grows with its length.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
 from walrusmq.segments.facts import SealedSegment
@@ -102,14 +102,14 @@ class Chain:
             log.close()
 
 
-def expired(
+async def expired(
     sealed: Sequence[SealedSegment],
     now_ms: int,
     retention_ms: int,
     retention_bytes: int,
     open_size: int,
     log_start_offset: int,
-    written_ms: Callable[[SealedSegment], int],
+    written_ms: Callable[[SealedSegment], Awaitable[int]],
 ) -> int | None:
     """The new log start offset under retention, or None if nothing has expired.
 
@@ -124,7 +124,7 @@ def expired(
         if facts.end_offset > log_start_offset and excess < facts.size_bytes:
             if retention_ms < 0:
                 break
-            newest_ms = facts.max_timestamp if facts.max_timestamp >= 0 else written_ms(facts)
+            newest_ms = facts.max_timestamp if facts.max_timestamp >= 0 else await written_ms(facts)
             if newest_ms >= now_ms - retention_ms:
                 break
         excess -= facts.size_bytes

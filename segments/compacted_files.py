@@ -158,6 +158,9 @@ class _Writer:
         """Sync the file, and return its facts."""
         self._write()
         files, facts = self._files, self._facts
+        if self._max_timestamp < 0:  # the file's time is the age of its records
+            written_ms = files.modified_ms(self._folder.file(facts.id, LOG, facts.generation))
+            files.set_modified_ms(self._folder.file(facts.id, LOG, self._generation), written_ms)
         files.fdatasync(self._fd)
         files.sync_folder(self._folder.path)
         max_timestamp_offset = batch_with_max_timestamp(files, self._fd, self._indexes, self._position)

@@ -58,8 +58,10 @@ def begin_copy(files: Files, folder: PartitionFolder, segment_id: int, generatio
         files.sync_folder(parent)
 
 
-def finish_copy(files: Files, folder: PartitionFolder, segment_id: int, generation: int) -> None:
-    """Rename the complete files to their final names, the log last."""
+def finish_copy(files: Files, folder: PartitionFolder, segment_id: int, generation: int, written_ms: int = -1) -> None:
+    """Rename the complete files to their final names, the log last. The log gets this time, unless it is -1."""
+    if written_ms >= 0:
+        files.set_modified_ms(folder.file(segment_id, LOG, generation) + UNFINISHED, written_ms)
     for suffix in reversed(COPIED):
         path = copied_path(folder, segment_id, generation, suffix)
         if suffix == LOG or files.exists(path + UNFINISHED):

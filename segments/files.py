@@ -54,6 +54,8 @@ class Files(Protocol):
         """When the file was last written, in ms since 1970. FileNotFoundError if there is none."""
         ...
 
+    def set_modified_ms(self, path: str, written_ms: int, /) -> None: ...
+
     def replace(self, source: str, target: str, /) -> None:
         """Rename a file, atomically replacing the target."""
         ...
@@ -140,6 +142,9 @@ class OsFiles:
 
     def modified_ms(self, path: str, /) -> int:
         return os.stat(path).st_mtime_ns // 1_000_000
+
+    def set_modified_ms(self, path: str, written_ms: int, /) -> None:
+        os.utime(path, ns=(written_ms * 1_000_000,) * 2)
 
     def mkdir(self, path: str, /) -> None:
         try:

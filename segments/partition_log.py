@@ -20,7 +20,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.segments.chain import Chain, expired
+from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment, place_of
 from walrusmq.segments.files import Files
 from walrusmq.segments.log.checkpoint import TrustedPoint
@@ -233,25 +233,34 @@ class PartitionLog(ABC):
         existed = self.chain.sealed[place - 1].leader_epoch if place else epoch
         return existed, max(following.first_offset, self.log_start_offset)
 
-    def expired_before(self, now_ms: int) -> int | None:
-        """The new log start offset under retention, or None if nothing has expired. See `chain.expired`.
+    async def written_ms(self, facts: SealedSegment) -> int:
+        """When a sealed segment's file was written. Raises KafkaStorageError."""
+        if not self.chain.holds(facts):
+            return await self.shared.elsewhere.written_ms(self, facts)
+        path = self.log.folder.file(facts.id, LOG, facts.generation)
+        try:
+            return await self.shared.searches.run(partial(self.shared.files.modified_ms, path))
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error
 
-        Raises OSError.
-        """
-        return expired(
-            self.chain.sealed,
-            now_ms,
-            self._config.retention_ms,
-            self._config.retention_bytes,
-            self.log.position,
-            self.log_start_offset,
-            self._written_ms,
-        )
+    def open_written_ms(self) -> int | None:
+        """When the open segment's file was last written. None if it has no records, or its file is missing."""
+        log = self.log
+        try:
+            return self.shared.files.modified_ms(log.file.path) if log.position else None
+        except FileNotFoundError:
+            return None
 
     def is_open_past(self, timestamp: int) -> bool:
-        """Whether the open segment has records, and all of them are older than `timestamp` (ms)."""
+        """Whether the open segment has records, and all of them are older than `timestamp` (ms).
+
+        Without timestamps, they are as old as their file. Raises OSError.
+        """
         log = self.log
-        return log.end_offset > log.facts.first_offset and 0 <= log.indexes.max_timestamp < timestamp
+        if log.end_offset == log.facts.first_offset:
+            return False
+        newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else self.open_written_ms()
+        return newest_ms is not None and newest_ms < timestamp
 
     def move_log_start(self, offset: int) -> list[SealedSegment]:
         """Advance the log start to `offset`. Removes the sealed segments before it, and returns their facts.
@@ -303,12 +312,6 @@ class PartitionLog(ABC):
         recovery.trust(point)
         if recovery.recovery.rebuilt:
             logger.warning("%s: rebuilt from the log: %s", log.file.path, ", ".join(recovery.recovery.rebuilt))
-
-    def _written_ms(self, facts: SealedSegment) -> int:
-        """When a sealed segment's file was written. An empty one counts as infinitely old."""
-        if not facts.size_bytes:
-            return 0
-        return self.shared.files.modified_ms(self.log.folder.file(facts.id, LOG, facts.generation))
 
 
 def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:

@@ -58,6 +58,9 @@ class Elsewhere(Protocol):
         Raises KafkaStorageError.
         """
 
+    async def written_ms(self, partition: Any, facts: SealedSegment) -> int:
+        """When the segment's file was written. Raises KafkaStorageError."""
+
 
 class Shared:
     """The shared resources of a store. Used on the event loop's thread."""

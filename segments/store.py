@@ -250,6 +250,11 @@ class SegmentStore:
         """Look for a time in a sealed segment for the node that leads its partition. Raises as `search_sealed`."""
         return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
+    async def written_ms(self, held: HeldSegment) -> int:
+        """When a sealed segment's file was written. Raises OSError."""
+        path = self._folder(held).file(held.facts.id, LOG, held.facts.generation)
+        return await self.shared.searches.run(partial(self.files.modified_ms, path))
+
     async def read_copied(self, held: HeldSegment, suffix: str, position: int) -> bytes:
         """The next part of one of the segment's files, for another node; empty at its end. Raises OSError."""
         facts = held.facts
@@ -269,11 +274,11 @@ class SegmentStore:
         await self.background.run(write)
         self._found.add(folder_name(held.topic_id, held.index))
 
-    async def finish_copied(self, held: HeldSegment) -> None:
+    async def finish_copied(self, held: HeldSegment, written_ms: int = NO_TIMESTAMP) -> None:
         """Finish a complete copy. It takes effect once the cluster image records it. Raises OSError."""
         self._received.add((held.topic_id, held.index, held.facts.id))
         await self.background.run(
-            partial(finish_copy, self.files, self._folder(held), held.facts.id, held.facts.generation)
+            partial(finish_copy, self.files, self._folder(held), held.facts.id, held.facts.generation, written_ms)
         )
 
     def drop_others(self, topic: str, topic_id: bytes, index: int, first_id: int, moved: Container[int]) -> None:

@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -25,12 +26,14 @@ from walrusmq.segments.compacted_files import (
 from walrusmq.segments.compaction import DEFAULT_MAX_KEYS, CleaningPlan, CompactionRules, NewestOffsets, plan_cleaning
 from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log_config import FOREVER
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.runtime.clock import Clock
     from walrusmq.metrics import Metrics
+    from walrusmq.segments.files import Files
     from walrusmq.segments.log_config import Compaction
     from walrusmq.segments.partition import Partition
     from walrusmq.segments.store import SegmentStore
@@ -103,14 +106,17 @@ class CompactionRounds:
         if cleaned_offset is None:
             cleaned_offset = await self._run_aside(partial(read_cleaned_offset, self._store.files, folder))
             self._cleaned_offsets[partition] = cleaned_offset
-        plan = plan_cleaning(partition.chain.sealed, cleaned_offset, now_ms, rules.min_lag_ms)
+        sealed = list(partition.chain.sealed)
+        if rules.min_lag_ms:
+            sealed = await self._run_aside(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
+        plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
         if not plan.dirty:
             return None
         if plan.dirty_share <= rules.min_dirty_share:
             if rules.max_lag_ms == FOREVER:
                 return None
             work = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
-            if await self._run_aside(work) > now_ms - rules.max_lag_ms:
+            if await self._run_aside(work) > now_ms - rules.max_lag_ms:  # without a timestamp, it may be overdue
                 return None
         return DueRound(partition, rules, plan, cleaned_offset)
 
@@ -215,6 +221,18 @@ class CompactionRounds:
 
     async def _run_aside(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)
+
+
+def _dated(
+    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], cleaned_offset: int
+) -> list[SealedSegment]:
+    """The segments. New ones without timestamps have their file's time instead. Raises OSError."""
+    return [
+        replace(facts, max_timestamp=files.modified_ms(folder.file(facts.id, LOG, facts.generation)))
+        if facts.max_timestamp < 0 < facts.size_bytes and facts.end_offset > cleaned_offset
+        else facts
+        for facts in sealed
+    ]
 
 
 def _bytes_before(sealed: Sequence[SealedSegment], offset: int) -> int:

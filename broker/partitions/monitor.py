@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import SetFeatureLevel
-from walrusmq.broker.runtime.tasks import end_task
+from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
@@ -46,30 +47,37 @@ class Monitor:
         self._led = led
         self._rollovers = rollovers
         self._retention = retention
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(logger)
+        self._last_retention_s = 0.0
 
     def start(self) -> None:
-        """Start the periodic checks."""
-        self._task = asyncio.create_task(self._run(), name="monitor")
+        """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
+        self._last_retention_s = self._clock.monotonic()
+        self._tasks.run(self._repeat(self._check_segments), "monitor")
+        self._tasks.run(self._repeat(self._check_retention), "retention")
 
     async def stop(self) -> None:
         """Stop checking."""
-        await end_task(self._task)
+        await self._tasks.end()
 
-    async def _run(self) -> None:
-        settings = self._settings
-        last_retention_s = self._clock.monotonic()
+    async def _repeat(self, check: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await asyncio.sleep(settings.monitor_check_ms / 1000)
+            await asyncio.sleep(self._settings.monitor_check_ms / 1000)
             try:
-                await self._check_rollovers()
-                if self._proposer.log.is_disk_failing:
-                    await self._try_metadata_log()
-                if self._clock.monotonic() - last_retention_s >= settings.log_retention_check_interval_ms / 1000:
-                    last_retention_s = self._clock.monotonic()
-                    await self._retention.apply()
+                await check()
             except Exception:
-                logger.exception("a segment check failed; retrying in %d ms", settings.monitor_check_ms)
+                logger.exception("a segment check failed; retrying in %d ms", self._settings.monitor_check_ms)
+
+    async def _check_segments(self) -> None:
+        await self._check_rollovers()
+        if self._proposer.log.is_disk_failing:
+            await self._try_metadata_log()
+
+    async def _check_retention(self) -> None:
+        now_s = self._clock.monotonic()
+        if now_s - self._last_retention_s >= self._settings.log_retention_check_interval_ms / 1000:
+            self._last_retention_s = now_s
+            await self._retention.apply()
 
     async def _check_rollovers(self) -> None:
         now_ms = self._clock.now_ms()

@@ -148,7 +148,10 @@ class PeerRequests:
     async def find_timestamp(self, request: FindTimestampRequest, peer: Peer) -> FindTimestampResponse:
         """Look for a time in a sealed segment that this node holds."""
         try:
-            found = await self._store.search_held(self._held(request), request.timestamp, request.start_offset)
+            held = self._held(request)
+            if request.start_offset >= held.facts.end_offset:
+                return FindTimestampResponse(written_ms=await self._store.written_ms(held))
+            found = await self._store.search_held(held, request.timestamp, request.start_offset)
         except (KafkaError, DamagedLog, OSError) as error:
             return FindTimestampResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
@@ -167,7 +170,7 @@ class PeerRequests:
         held = HeldSegment(topic.name, topic.id, request.partition, sealed[place])
         try:
             if request.is_complete:
-                await self._store.finish_copied(held)
+                await self._store.finish_copied(held, request.written_ms)
                 return CopySegmentResponse()
             if request.file not in COPIED:
                 raise InvalidRequest(f"a segment has no file {request.file}")

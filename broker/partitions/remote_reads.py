@@ -32,6 +32,8 @@ MAX_READS_PER_PARTITION = 16
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
+END_OF_TIME = 2**63 - 1
+"""A search for this time reads nothing."""
 RETRY_S = 0.5
 """How long an error is cached before the holder is asked again."""
 
@@ -39,6 +41,10 @@ Ask = Callable[[int, Any, int], Awaitable[Any]]
 """Sends a request to a node, with a timeout in ms. Raises TransportError."""
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and offset."""
+
+
+class HolderUnreachable(KafkaStorageError):
+    """The node that holds a segment is down, or didn't answer in time."""
 
 
 class _Kept(NamedTuple):
@@ -89,6 +95,19 @@ class RemoteReads:
         self, partition: Partition, facts: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
         """See `Elsewhere.first_since`."""
+        response = await self._search(partition, facts, timestamp, start_offset)
+        return None if response.offset < 0 else (response.timestamp, response.offset)
+
+    async def written_ms(self, partition: Partition, facts: SealedSegment) -> int:
+        """See `Elsewhere.written_ms`."""
+        response = await self._search(partition, facts, END_OF_TIME, facts.end_offset)
+        if response.written_ms < 0:
+            raise KafkaStorageError(f"the node that holds segment {facts.id} runs an older version")
+        return response.written_ms
+
+    async def _search(
+        self, partition: Partition, facts: SealedSegment, timestamp: int, start_offset: int
+    ) -> FindTimestampResponse:
         request = FindTimestampRequest(
             topic_id=partition.topic_id,
             partition=partition.index,
@@ -99,8 +118,8 @@ class RemoteReads:
         try:
             response: FindTimestampResponse = await self._ask_holders(facts.members, request)
         except KafkaStorageError as error:
-            raise KafkaStorageError(f"segment {facts.id} of {partition} can't be searched: {error}") from error
-        return None if response.offset < 0 else (response.timestamp, response.offset)
+            raise type(error)(f"segment {facts.id} of {partition} can't be searched: {error}") from error
+        return response
 
     def _begin(self, partition: Partition, facts: SealedSegment, offset: int, max_bytes: int) -> None:
         key = partition.topic_id, partition.index, facts.id, offset
@@ -136,17 +155,17 @@ class RemoteReads:
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
         """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error."""
-        why = "nobody holds it"
+        why, kind = "nobody holds it", KafkaStorageError
         for holder in holders:
             try:
                 response = await self._ask(holder, request, READ_TIMEOUT_MS)
             except TransportError as error:
-                why = f"node {holder}, which holds it, can't be reached: {error}"
+                why, kind = f"node {holder}, which holds it, can't be reached: {error}", HolderUnreachable
                 continue
             if not response.error_code:
                 return response
-            why = f"node {holder}, which holds it, says: {response.error_message}"
-        raise KafkaStorageError(why)
+            why, kind = f"node {holder}, which holds it, says: {response.error_message}", KafkaStorageError
+        raise kind(why)
 
     def _keep(self, key: Key, kept: _Kept) -> None:
         self._kept[key] = kept

@@ -10,7 +10,10 @@ import logging
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import MoveLogStart
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.broker.partitions.remote_reads import HolderUnreachable
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.segments.chain import expired
+from walrusmq.segments.facts import SealedSegment, place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
@@ -22,6 +25,47 @@ if TYPE_CHECKING:
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.retention")
+
+
+class _FileTimes:
+    """The ages of a partition's segments that have no timestamps, during one check."""
+
+    def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
+        """``unreachable`` has the holders that didn't answer in this check. They aren't waited for again."""
+        self.sealed = list(partition.chain.sealed)
+        self._partition = partition
+        self._now_ms = now_ms
+        self._unreachable = unreachable
+        self._known_id = 0
+        """The segments up to this one were written by `_known_ms`."""
+        self._known_ms = 0
+
+    async def written_ms(self, facts: SealedSegment) -> int:
+        """When a segment was written, at the latest. Call it for the oldest first.
+
+        If its file is lost or out of reach, the next file gives the time. An empty segment counts as infinitely old.
+        """
+        if not facts.size_bytes:
+            return 0
+        if facts.id > self._known_id:
+            self._known_id, self._known_ms = await self._first_known(facts)
+        return self._known_ms
+
+    async def _first_known(self, first: SealedSegment) -> tuple[int, int]:
+        """The id and time of the first segment, from this one on, whose file has a time."""
+        partition = self._partition
+        for place in range(place_of(self.sealed, first.id) or 0, len(self.sealed)):
+            facts = self.sealed[place]
+            if not facts.size_bytes or facts.members in self._unreachable:
+                continue
+            try:
+                return facts.id, await partition.written_ms(facts)
+            except KafkaStorageError as error:
+                if isinstance(error, HolderUnreachable):
+                    self._unreachable.add(facts.members)
+                if facts is first:
+                    logger.warning("%s: segment %d expires with the next one: %s", partition, facts.id, error)
+        return partition.log.facts.id, partition.open_written_ms() or self._now_ms
 
 
 class Retention:
@@ -38,17 +82,28 @@ class Retention:
         self._turns = turns
 
     async def apply(self) -> None:
-        """Drop the segments that are past retention."""
+        """Drop the segments that are past retention. A partition that fails is logged, and affects no other."""
         now_ms = self._clock.now_ms()
+        unreachable: set[tuple[int, ...]] = set()
         async for partition in self._turns.each(self._led):
-            if not partition.is_gone:
-                await self._retain(partition, now_ms)
+            try:
+                if not partition.is_gone:
+                    await self._retain(partition, now_ms, _FileTimes(partition, now_ms, unreachable))
+            except Exception:
+                logger.exception("%s: retention failed; retrying at the next check", partition)
 
-    async def _retain(self, partition: Partition, now_ms: int) -> None:
-        try:
-            start = partition.expired_before(now_ms)
-        except OSError as error:
-            logger.warning("%s: retention can't tell how old a segment is: %s", partition, error)
+    async def _retain(self, partition: Partition, now_ms: int, times: _FileTimes) -> None:
+        config = partition.config
+        start = await expired(
+            times.sealed,
+            now_ms,
+            config.retention_ms,
+            config.retention_bytes,
+            partition.log.position,
+            partition.log_start_offset,
+            times.written_ms,
+        )
+        if partition.is_gone or partition.config != config:  # while the files were asked
             return
         if start is not None:
             await self._move_log_start(partition, start)

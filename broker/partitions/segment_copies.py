@@ -58,7 +58,9 @@ class SegmentCopies:
         incarnation = self._image.nodes[target].incarnation  # if it restarts from here on, the copy doesn't count
         for file in COPIED:
             await self._send_file(held, target, file)
-        await self._send(target, _request(held, is_complete=True))
+        is_undated = held.facts.max_timestamp < 0 < held.facts.size_bytes
+        written_ms = await self._store.written_ms(held) if is_undated else -1
+        await self._send(target, _request(held, is_complete=True, written_ms=written_ms))
         await self._proposer.propose(
             MoveSegment(
                 topic_id=held.topic_id,
@@ -100,7 +102,7 @@ class SegmentCopies:
 
 def _request(
     held: HeldSegment, *, file: str = "", position: int = 0, data: bytes = b"", checksum: int = 0,
-    is_complete: bool = False,
+    is_complete: bool = False, written_ms: int = -1,
 ) -> CopySegmentRequest:  # fmt: skip
     return CopySegmentRequest(
         topic_id=held.topic_id,
@@ -112,4 +114,5 @@ def _request(
         data=data,
         checksum=checksum,
         is_complete=is_complete,
+        written_ms=written_ms,
     )

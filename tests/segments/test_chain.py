@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -109,7 +111,8 @@ def gone(
     written_ms: int = NOW_MS,
 ) -> int | None:
     """`expired`, where every file was written at the same time."""
-    return expired(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, lambda _: written_ms)
+    written = AsyncMock(return_value=written_ms)
+    return asyncio.run(expired(sealed, now_ms, retention_ms, retention_bytes, open_size, log_start_offset, written))
 
 
 def test_nothing_expires_without_limits() -> None:

@@ -11,7 +11,8 @@ class CopySegmentRequest:
     """The parts of each file come in order, the log's first. ``checksum`` is the CRC-32C of the data.
 
     ``is_complete`` ends the copy, and the files get their final names. The receiver first catches up with
-    ``applied_index``, the sender's place in the metadata log.
+    ``applied_index``, the sender's place in the metadata log. If the records have no timestamps, the log keeps its
+    time, ``written_ms``.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -24,6 +25,7 @@ class CopySegmentRequest:
     checksum: int = field(Int64, "0+")
     is_complete: bool = field(Bool, "0+")
     applied_index: int = field(Int64, "0+", tag=0)
+    written_ms: int = field(Int64, "0+", default=-1, tag=1)
 
 
 @message(api_key=10017, kind="response", versions="0", flexible="0+")

@@ -19,9 +19,13 @@ class FindTimestampRequest:
 
 @message(api_key=10015, kind="response", versions="0", flexible="0+")
 class FindTimestampResponse:
-    """``offset`` is -1 if the segment has no such record."""
+    """``offset`` is -1 if the segment has no such record.
+
+    A search from the segment's end gets the time of its file, ``written_ms``. Older nodes leave it out.
+    """
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     timestamp: int = field(Int64, "0+", default=-1)
     offset: int = field(Int64, "0+", default=-1)
+    written_ms: int = field(Int64, "0+", default=-1, tag=0)

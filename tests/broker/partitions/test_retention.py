@@ -1,0 +1,168 @@
+"""Retention and compaction of records without timestamps, wherever their segments are, and around broken ones."""
+
+import asyncio
+import os
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from support.chains import sealed_of
+from support.embedded import Wire, create_topic, produce, running_node, until
+from support.embedded_clusters import leading, roll, three_nodes
+from support.reading import only_partition, read_compacted
+
+from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
+from walrusmq.segments.partition import Partition
+from walrusmq.testing.maintenance import apply_retention, roll_over
+
+pytestmark = pytest.mark.asyncio
+
+DAY_MS = 86_400_000
+
+
+async def put(node, *keys, topic="t"):
+    batch = encode_batch([Record(place, NO_TIMESTAMP, key, bytes(100)) for place, key in enumerate(keys or [b"key"])])
+    async with await Wire.to(node) as wire:
+        assert only_partition(await wire.ask(produce(topic, batch), 9)).error_code == 0
+
+
+async def create(node, topic="t", **configs):
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, topic, **{"retention_ms": str(DAY_MS), **configs})
+
+
+async def configure(node, name, value):
+    configs = [NamedValue(name=name, value=value)]
+    await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
+
+
+def log_of(node, segment_id, topic="t"):
+    folder = Path(node.store.folder, "topics", f"{node.image.topics_by_name[topic].id.hex()}-0")
+    return folder / f"{segment_id:010}.log"
+
+
+def age(path, days=30):
+    written_s = path.stat().st_mtime - days * DAY_MS / 1000
+    os.utime(path, (written_s, written_s))
+
+
+async def start_after_retention(node, topic="t"):
+    await apply_retention(node.services, node.retention)
+    return node.image.topics_by_name[topic].partitions[0].log_start_offset
+
+
+@asynccontextmanager
+async def spread(folder):
+    """Three nodes. Each holds one sealed segment with one record, in their order, and the last one leads."""
+    async with three_nodes(folder) as nodes:
+        await create(nodes[0])
+        first = leading(nodes, "t")
+        holders = [first, *(node for node in nodes if node is not first)]
+        for holder, following in zip(holders, [*holders[1:], holders[-1]], strict=True):
+            await put(holder)
+            await roll(nodes, "t", following.node_id)
+        yield holders
+
+
+async def test_segments_on_other_nodes_expire_by_the_age_of_their_files_and_by_size(tmp_path):
+    async with spread(tmp_path) as (first, _, leader):
+        assert await start_after_retention(leader) == 0
+        age(log_of(first, 1))
+        assert await start_after_retention(leader) == 1
+        await configure(leader, "retention.bytes", "100")
+        assert await start_after_retention(leader) == 2
+
+
+@pytest.mark.parametrize("trouble", ["file lost", "holder down"])
+async def test_a_segment_of_unknown_age_expires_with_the_next_one(tmp_path, trouble):
+    async with spread(tmp_path) as (first, second, leader):
+        if trouble == "file lost":
+            log_of(first, 1).unlink()
+        else:
+            await first.stop()
+        assert await start_after_retention(leader) == 0
+        age(log_of(second, 2))
+        assert await start_after_retention(leader) == 2
+
+
+async def test_a_segment_keeps_its_age_when_it_moves(tmp_path):
+    async with spread(tmp_path) as (first, _, leader):
+        age(log_of(first, 1))
+        await configure(leader, "cleanup.policy", "compact")
+        await until(lambda: all(facts.members == (leader.node_id,) for facts in sealed_of(leader, "t")))
+        await configure(leader, "cleanup.policy", "delete")
+        assert await start_after_retention(leader) == 1
+
+
+async def test_a_segment_keeps_its_age_when_it_is_compacted(tmp_path):
+    async with running_node(tmp_path) as node:
+        await create(node, cleanup_policy="compact,delete")
+        for keys in ([b"stays", b"replaced"], [b"replaced"]):
+            await put(node, *keys)
+            await roll_over(node.services, "t")
+        age(log_of(node, 1))
+        await node.cleaner.compact_all()
+        assert sealed_of(node, "t")[0].generation == 1
+        assert await start_after_retention(node) == 2
+
+
+async def test_an_open_segment_expires_by_the_age_of_its_file(tmp_path):
+    async with running_node(tmp_path) as node:
+        await create(node)
+        await put(node)
+        assert await start_after_retention(node) == 0
+        age(log_of(node, 1))
+        assert await start_after_retention(node) == 1
+
+
+async def test_the_minimum_compaction_lag_goes_by_the_age_of_the_file(tmp_path):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create(node, cleanup_policy="compact", min_compaction_lag_ms=str(DAY_MS))
+        await put(node, b"key", b"key")
+        await roll_over(node.services, "t")
+        await node.cleaner.compact_all()
+        assert len(await read_compacted(wire, "t")) == 2
+        age(log_of(node, 1))
+        await node.cleaner.compact_all()
+        assert len(await read_compacted(wire, "t")) == 1
+
+
+async def test_a_partition_that_fails_does_not_end_the_check(tmp_path, monkeypatch, caplog):
+    written_ms = Partition.written_ms
+
+    async def failing(partition, facts):
+        if partition.topic == "broken":
+            raise RuntimeError("a defect")
+        return await written_ms(partition, facts)
+
+    monkeypatch.setattr(Partition, "written_ms", failing)
+    async with running_node(tmp_path) as node:
+        for topic in ("broken", "t"):
+            await create(node, topic)
+            await put(node, topic=topic)
+            await roll_over(node.services, topic)
+        age(log_of(node, 1))
+        assert await start_after_retention(node) == 1
+    assert "broken-0" in caplog.text
+
+
+async def test_segments_are_sealed_while_retention_waits_and_a_new_limit_stops_it(tmp_path, monkeypatch):
+    is_asked, answer = asyncio.Event(), asyncio.Event()
+
+    async def slow(partition, facts):
+        is_asked.set()
+        await answer.wait()
+        return 0
+
+    monkeypatch.setattr(Partition, "written_ms", slow)
+    async with running_node(tmp_path, monitor_check_ms=2, log_retention_check_interval_ms=2) as node:
+        await create(node, walrus_segment_entries="1")
+        await put(node)
+        await until(is_asked.is_set)
+        await put(node)
+        await until(lambda: len(sealed_of(node, "t")) == 2)
+        await configure(node, "retention.ms", "-1")
+        answer.set()
+        assert await start_after_retention(node) == 0
+        assert await start_after_retention(node) == 0
