@@ -132,6 +132,7 @@ class DataFolder:
     def close(self) -> None:
         """Unlock the folder. The lock file stays: removing it would race with the next process that takes it."""
         if self._lock_fd is not None:
+            fcntl.flock(self._lock_fd, fcntl.LOCK_UN)  # a forked process may have a copy of the descriptor
             os.close(self._lock_fd)
             self._lock_fd = None
 

@@ -17,7 +17,6 @@ from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
 from itertools import chain
-from time import perf_counter
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import (
@@ -35,6 +34,7 @@ from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
+from walrusmq.segments.stopwatch import perf_counter
 
 logger = logging.getLogger("walrusmq.segments")
 

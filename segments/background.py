@@ -13,6 +13,8 @@ from heapq import heappop, heappush
 from threading import Event
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from walrusmq.segments.stopwatch import perf_counter
+
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
 
@@ -44,7 +46,7 @@ class Pace:
 
     def __init__(self) -> None:
         self._is_stopped = Event()
-        self._paused_s = time.perf_counter()
+        self._paused_s = perf_counter()
 
     def stop(self) -> None:
         """Make the work end at its next step. Safe to call from any thread."""
@@ -52,9 +54,9 @@ class Pace:
 
     def step(self) -> None:
         """Called by the work several times a millisecond. Raises WorkStopped."""
-        if time.perf_counter() - self._paused_s >= BUSY_S:
+        if perf_counter() - self._paused_s >= BUSY_S:
             time.sleep(PAUSE_S)
-            self._paused_s = time.perf_counter()
+            self._paused_s = perf_counter()
         if self._is_stopped.is_set():
             raise WorkStopped
 
@@ -141,7 +143,7 @@ class FairThreads:
             client = heappop(self._next)[-1]
             work, done = self._waiting[client].popleft()
             self._idle_threads -= 1
-            end = partial(self._ended, client, done, time.perf_counter())
+            end = partial(self._ended, client, done, perf_counter())
             try:
                 future = self._executor.submit(work)
             except RuntimeError as error:  # no thread can be started
@@ -151,7 +153,7 @@ class FairThreads:
 
     def _ended(self, client: Client, done: Callable[[Any], None], began_s: float, future: Future[Any]) -> None:
         self._idle_threads += 1
-        now_s = time.perf_counter()
+        now_s = perf_counter()
         if now_s > self._period_ends_s:
             self._used_s.clear()
             self._period_ends_s = now_s + PERIOD_S

@@ -14,13 +14,13 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from time import perf_counter
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.segments.files import Files
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
+from walrusmq.segments.stopwatch import perf_counter
 
 logger = logging.getLogger("walrusmq.segments")
 

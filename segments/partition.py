@@ -10,7 +10,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from time import perf_counter
 from typing import NamedTuple, final
 
 from walrusmq.protocol.errors import (
@@ -44,6 +43,7 @@ from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, Timesta
 from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.reading import ReadEnds
 from walrusmq.segments.shared import Shared
+from walrusmq.segments.stopwatch import perf_counter
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 
 logger = logging.getLogger("walrusmq.segments")

@@ -12,12 +12,12 @@ import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from time import perf_counter
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
 from walrusmq.segments.log.small_files import write_exactly
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
+from walrusmq.segments.stopwatch import perf_counter
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor

@@ -6,7 +6,6 @@ import dataclasses
 import logging
 from collections.abc import Container, Iterator, Sequence
 from functools import partial
-from time import perf_counter
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.segments.append_queue import AppendQueue
@@ -35,6 +34,7 @@ from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.shared import Clock, Shared
 from walrusmq.segments.slow_writes import SlowWrites
+from walrusmq.segments.stopwatch import perf_counter
 from walrusmq.segments.unrecorded import FoundSegments, next_unrecorded
 
 logger = logging.getLogger("walrusmq.segments")

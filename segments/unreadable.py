@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from time import perf_counter
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, KafkaError
@@ -21,6 +20,7 @@ from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.segments.background import Pace
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.reading import UnreadableStretches
+from walrusmq.segments.stopwatch import perf_counter
 
 if TYPE_CHECKING:
     from asyncio import Future

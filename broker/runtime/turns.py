@@ -11,8 +11,9 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
-from time import perf_counter
 from typing import Any, TypeVar
+
+from walrusmq.segments.stopwatch import perf_counter
 
 logger = logging.getLogger("walrusmq.turns")
 

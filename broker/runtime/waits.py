@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable
-from time import perf_counter
 from typing import Any
 
 from walrusmq.broker.runtime.turns import TURN_S
+from walrusmq.segments.stopwatch import perf_counter
 
 #: The resolution of deadlines. A wait may last this much longer than requested.
 DEADLINE_GRAIN_S = 0.1

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 import socket
 import sys
 import tempfile
+import weakref
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from contextlib import AbstractContextManager
 from typing import Any, Literal, TypeVar
 
 from walrusmq.broker.node import Node
@@ -20,14 +24,14 @@ from walrusmq.testing.contents import Contents, Group, Member, Span
 from walrusmq.testing.disk import TemporaryDisk
 from walrusmq.testing.faults import Fault, FaultPlan, Request
 from walrusmq.testing.groups import delete_groups, expire_session, groups_of, rebalance
-from walrusmq.testing.loop_thread import LoopThread
+from walrusmq.testing.loop_thread import ANSWER_S, Forked, LoopThread
 from walrusmq.testing.records import records_of, spans_of
 from walrusmq.testing.topics import create_topic, delete_topics
 
+__tracebackhide__ = True
+
 T = TypeVar("T")
 
-ANSWER_S = 30.0
-"""The timeout for calls into the broker. They take milliseconds unless the machine is busy."""
 NOT_RUNNING = "this broker isn't running: use it in a with block, or call start() first"
 DEFAULTS = {
     "listen": "127.0.0.1:0",
@@ -47,7 +51,7 @@ class Broker(Contents):
 
     You can also use ``async with``, or call ``start`` and ``stop``. The broker runs in a thread, so clients may block.
     All methods may be called from any thread. Except for ``wait_for`` and ``wait_for_records``, they return within
-    milliseconds, so coroutines may call them too.
+    milliseconds, so coroutines may call them too. Those two have awaitable forms, which end in ``_async``.
     """
 
     def __init__(self, *, port: int = 0, assert_faults_used: bool = False, **settings: object) -> None:
@@ -61,8 +65,10 @@ class Broker(Contents):
         self._asserts_faults_used = assert_faults_used
         self._thread: LoopThread | None = None
         self._node: Node | None = None
+        self._ending: Node | None = None
+        """The node that is stopping. If that wait is interrupted, the next one takes over."""
         self._starting: asyncio.Task[None] | None = None
-        self._folder: tempfile.TemporaryDirectory[str] | None = None
+        self._folder: _Folder | None = None
         self._disk = TemporaryDisk()
         self._addresses: dict[str, str] = {}
         """The addresses that its listeners bound. A restart reuses them."""
@@ -80,19 +86,16 @@ class Broker(Contents):
         self._check_faults(error_type)
 
     async def __aenter__(self) -> Broker:
-        starting = self._start()
+        thread, starting = self._start()
         try:
-            await asyncio.wrap_future(starting)
+            await asyncio.to_thread(thread.result, starting)
         except BaseException:
             self.stop()
             raise
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if self._thread is not None:
-            self._thread.resume()
-            await asyncio.wrap_future(self._thread.submit(self._end(Node.kill)))
-        self.stop()
+        await asyncio.to_thread(self.stop)
         self._check_faults(error_type)
 
     def __repr__(self) -> str:
@@ -103,25 +106,28 @@ class Broker(Contents):
 
         Raises OSError if the port is taken, and SettingError for an unknown setting or an invalid value.
         """
-        starting = self._start()
+        thread, starting = self._start()
         try:
-            starting.result()
+            thread.result(starting)
         except BaseException:
             self.stop()
             raise
 
     def stop(self) -> None:
-        """Stop the broker, and remove its data. Does nothing if it isn't running."""
-        if self._thread is None or self._folder is None:
+        """Stop the broker, and remove its data. Does nothing if it isn't running, or runs in a parent process."""
+        thread, folder = self._thread, self._folder
+        if thread is None or folder is None or thread.is_forked:
             return
-        self._thread.resume()
-        self._thread.submit(self._end(Node.kill)).result()
-        self._thread.stop()
-        while self._reserved:
-            self._reserved.pop().close()
-        self._folder.cleanup()
         self._thread = self._folder = None
-        self._addresses = {}
+        try:
+            thread.resume()
+            thread.run(self._end(Node.kill))
+        finally:
+            self._addresses = {}
+            while self._reserved:
+                self._reserved.pop().close()
+            thread.stop()
+            folder.remove()
 
     def restart(self) -> None:
         """Restart the broker with the same address and data. This also works after ``kill``."""
@@ -129,8 +135,8 @@ class Broker(Contents):
         if thread is None or folder is None:
             raise RuntimeError(NOT_RUNNING)
         thread.resume()
-        thread.submit(self._end(Node.stop)).result()
-        thread.submit(self._begin(folder.name)).result()
+        thread.run(self._end(Node.stop))
+        thread.run(self._begin(folder.name))
 
     def kill(self) -> None:
         """Kill the broker, like SIGKILL: connections close, and requests in progress get no response.
@@ -144,11 +150,12 @@ class Broker(Contents):
 
         self._ask(die)
 
-    def pause(self) -> None:
-        """Freeze the broker until ``resume``. Connections stay open, and requests wait."""
+    def pause(self) -> AbstractContextManager[None]:
+        """Freeze the broker until ``resume``, or the end of a with block. Connections stay open, and requests wait."""
         self._ask(_nothing)
         assert self._thread is not None, "a running broker has a thread"
         self._thread.pause()
+        return _Pause(self)
 
     def resume(self) -> None:
         """Continue after ``pause``."""
@@ -258,16 +265,13 @@ class Broker(Contents):
         node, thread = self._node, self._thread
         if thread is None:
             raise RuntimeError(NOT_RUNNING)
+        if thread.is_forked:
+            raise Forked
         if thread.is_paused:
             raise RuntimeError("this broker is paused: call resume() first")
         if node is None:
             raise RuntimeError("this broker was killed: call restart() first")
-        answer: Future[T] = thread.submit(question(node))
-        try:
-            return answer.result(ANSWER_S)
-        except TimeoutError:
-            answer.cancel()
-            raise
+        return thread.run(question(node))
 
     def _plan_fault(self, fault: Fault) -> Fault:
         async def plan(_: Node) -> None:
@@ -283,13 +287,13 @@ class Broker(Contents):
         if self._asserts_faults_used and unused and error_type is None:
             raise AssertionError(f"planned faults didn't happen: {'; '.join(map(repr, unused))}")
 
-    def _start(self) -> Future[None]:
+    def _start(self) -> tuple[LoopThread, Future[None]]:
         if self._thread is not None:
             raise RuntimeError("this broker is already running")
-        self._folder = tempfile.TemporaryDirectory(prefix="walrusmq-")
-        self._thread = LoopThread("walrusmq-broker")
-        self._thread.start()
-        return self._thread.submit(self._begin(self._folder.name))
+        folder, thread = _Folder(), LoopThread("walrusmq-broker")
+        thread.start()
+        self._folder, self._thread = folder, thread
+        return thread, thread.submit(self._begin(folder.name))
 
     async def _begin(self, folder: str) -> None:
         self._starting = asyncio.current_task()
@@ -327,12 +331,40 @@ class Broker(Contents):
             if not self._starting.cancelling():
                 self._starting.cancel()
             await asyncio.wait([self._starting])
-        node, self._node = self._node, None
+        node = self._ending = self._node or self._ending
+        self._node = None
         if node is not None:
             await end(node)
             async with asyncio.timeout(ANSWER_S):
                 while node.is_stuck:
                     await node.stop()
+        self._ending = None
+
+
+class _Pause(AbstractContextManager[None]):
+    """Resumes a broker at the end of a with block."""
+
+    def __init__(self, broker: Broker) -> None:
+        self._broker = broker
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, *_: object) -> None:
+        self._broker.resume()
+
+
+class _Folder:
+    """A temporary folder. Unlike a TemporaryDirectory, it survives the exit of a forked process."""
+
+    def __init__(self) -> None:
+        self.name = tempfile.mkdtemp(prefix="walrusmq-")
+        self.remove = weakref.finalize(self, self._remove, self.name, os.getpid())
+
+    @staticmethod
+    def _remove(path: str, owner_pid: int) -> None:
+        if os.getpid() == owner_pid and os.path.exists(path):
+            shutil.rmtree(path)
 
 
 async def _nothing(_: Node) -> None:

@@ -1,24 +1,40 @@
-"""The broker's wall clock, which a test can advance."""
+"""The broker's clock. It shows the real time, whatever a test does to Python's clock, until the test advances it."""
 
 from __future__ import annotations
 
+import ctypes
+import time
 from datetime import timedelta
+from functools import partial
 
-from walrusmq.broker.runtime.clock import SystemClock
+from walrusmq.broker.runtime.clock import CLOCK, SystemClock
+
+_Timespec = ctypes.c_long * 2
+_clock_gettime = ctypes.PyDLL(None).clock_gettime
+
+
+def real_now_ms() -> int:
+    """Milliseconds since 1970, from the C library: time-machine replaces each of Python's ways to read them."""
+    now = _Timespec()
+    _clock_gettime(time.CLOCK_REALTIME, now)
+    seconds, nanoseconds = now
+    return int(seconds * 1000 + nanoseconds // 1_000_000)
 
 
 class Clock(SystemClock):
-    """The broker's wall clock. It keeps running after it is advanced.
+    """The broker's wall clock. It keeps running after it is advanced, and ignores freezegun and time-machine.
 
     Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
     """
+
+    monotonic = staticmethod(partial(time.clock_gettime, time.CLOCK_MONOTONIC if CLOCK is None else CLOCK))
 
     def __init__(self) -> None:
         self._ahead_ms = 0
 
     def now_ms(self) -> int:
         """Milliseconds since 1970."""
-        return super().now_ms() + self._ahead_ms
+        return real_now_ms() + self._ahead_ms
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Move the broker's time forward."""

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import logging
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.loop_thread import LoopThread
 from walrusmq.testing.wire import OverTheWire
 
+__tracebackhide__ = True
+
 MAX_NODES = 9
 """More nodes would only take longer to start."""
+LOGGERS = ("walrusmq.cluster", "walrusmq.metadata", "walrusmq.transport")
+"""These warn of missing nodes, which is no news while a cluster starts or stops."""
 
 
 class Cluster(OverTheWire):
@@ -77,8 +82,9 @@ class Cluster(OverTheWire):
             stack.callback(first.stop)
             join = first.internal_address
             others = [Broker(port=port, join=join, **self._settings) for port in self._ports[1:]]
-            stack.callback(self._at_once, Broker.stop, (first, *others))
-            self._at_once(Broker.start, others)
+            stack.callback(self._stop_all, (first, *others))
+            with _without_warnings([first] if len(others) > 1 else []):  # that two nodes are too few
+                self._at_once(Broker.start, others)
             self._thread = LoopThread("walrusmq-client")
             self._thread.start()
             stack.callback(self._thread.stop)
@@ -90,8 +96,27 @@ class Cluster(OverTheWire):
         self.brokers, self._thread = (), None
         self._stack.close()
 
+    def _stop_all(self, brokers: Sequence[Broker]) -> None:
+        with _without_warnings(brokers):
+            self._at_once(Broker.stop, brokers)
+
     @staticmethod
     def _at_once(do: Callable[[Broker], None], brokers: Sequence[Broker]) -> None:
         """Call a function on several nodes in parallel. Waits for all of them, then raises the first error."""
         with ThreadPoolExecutor(MAX_NODES) as threads:
             list(threads.map(do, brokers))
+
+
+@contextmanager
+def _without_warnings(brokers: Sequence[Broker]) -> Iterator[None]:
+    """Drop these brokers' warnings about other nodes. Errors are still logged."""
+    threads = {broker._thread.ident for broker in brokers if broker._thread is not None}
+
+    def is_wanted(record: logging.LogRecord) -> bool:
+        return record.levelno != logging.WARNING or record.thread not in threads
+
+    with ExitStack() as stack:
+        for logger in map(logging.getLogger, LOGGERS):
+            logger.addFilter(is_wanted)
+            stack.callback(logger.removeFilter, is_wanted)
+        yield

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.testing.loop_thread import steady_s
+from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.testing.clock import real_now_ms
+from walrusmq.testing.loop_thread import Forked
 
 if TYPE_CHECKING:
     from walrusmq.client import RecordMetadata
     from walrusmq.client.records import HeadersLike
+
+__tracebackhide__ = True
 
 T = TypeVar("T")
 
@@ -108,15 +113,18 @@ class Contents(ABC):
     ) -> RecordMetadata:
         """Send a record to a topic. Planned faults don't affect it. Raises a ClientError.
 
+        It isn't compressed, so every client can read it. By default it has the real time, even if the test's is frozen.
+
         >>> broker.send("orders", b"42", key="customer-7")
         """
 
         async def send() -> RecordMetadata:
             from walrusmq.client import Producer
 
-            async with Producer(self.bootstrap_servers, client_id=OWN_CLIENT_ID) as producer:
+            at_ms = real_now_ms() if timestamp_ms is None else timestamp_ms
+            async with Producer(self.bootstrap_servers, client_id=OWN_CLIENT_ID, compression_type=None) as producer:
                 return await producer.send(
-                    topic, value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp_ms
+                    topic, value, key=key, headers=headers, partition=partition, timestamp_ms=at_ms
                 )
 
         return self._run(send)
@@ -141,13 +149,20 @@ class Contents(ABC):
 
         Raises AssertionError after ``timeout`` seconds, with the records that were there.
         """
-        ends_s = steady_s() + timeout
+        ends_s = perf_counter() + timeout
         while len(records := self.records(topic)) < count:
-            if steady_s() > ends_s:
-                shown = [record.value for record in records[:SHOWN_RECORDS]]
-                found = f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: {shown}"
-                raise AssertionError(f"{found}; {self.summary()}{_advice()}")
+            if _has_passed(ends_s):
+                raise self._too_few(topic, records, count, timeout)
             time.sleep(POLL_S)
+        return records
+
+    async def wait_for_records_async(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
+        """Like ``wait_for_records``, but the event loop keeps running."""
+        ends_s = perf_counter() + timeout
+        while len(records := await asyncio.to_thread(self.records, topic)) < count:
+            if _has_passed(ends_s):
+                raise await asyncio.to_thread(self._too_few, topic, records, count, timeout)
+            await _sleep()
         return records
 
     def wait_for(self, condition: Callable[[], T], *, timeout: float = 10) -> T:
@@ -157,20 +172,46 @@ class Contents(ABC):
 
         >>> broker.wait_for(lambda: broker.lag("billing") == 0)
         """
-        ends_s = steady_s() + timeout
+        ends_s = perf_counter() + timeout
         while True:
-            error: Exception | None = None
-            try:
-                if value := condition():
-                    return value
-                last = repr(value)
-            except Exception as raised:
-                error, last = raised, f"{type(raised).__name__}: {raised}"
-            if steady_s() > ends_s:
-                raise AssertionError(
-                    f"still waiting after {timeout:g} s: the condition gave {last}; {self.summary()}{_advice()}"
-                ) from error
+            value, error = _tried(condition)
+            if inspect.iscoroutine(value):  # it would count as true
+                value.close()
+                raise TypeError("this condition must be awaited: use `await wait_for_async(condition)`")
+            if value:
+                return value
+            if _has_passed(ends_s):
+                raise self._not_met(value, error, timeout) from error
             time.sleep(POLL_S)
+
+    @overload
+    async def wait_for_async(self, condition: Callable[[], Awaitable[T]], *, timeout: float = 10) -> T: ...
+    @overload
+    async def wait_for_async(self, condition: Callable[[], T], *, timeout: float = 10) -> T: ...
+    async def wait_for_async(self, condition: Callable[[], Any], *, timeout: float = 10) -> Any:
+        """Like ``wait_for``, but the event loop keeps running. ``condition`` may be a coroutine function."""
+        ends_s = perf_counter() + timeout
+        while True:
+            value, error = _tried(condition)
+            if inspect.isawaitable(value):
+                value, error = await _awaited(value, ends_s)
+            if value:
+                return value
+            if _has_passed(ends_s):
+                raise await asyncio.to_thread(self._not_met, value, error, timeout) from error
+            await _sleep()
+
+    def _too_few(self, topic: str, records: list[Record], count: int, timeout: float) -> AssertionError:
+        shown = [record.value for record in records[:SHOWN_RECORDS]]
+        return self._timed_out(f"{topic!r} had {len(records)} of {count} records after {timeout:g} s: {shown}")
+
+    def _not_met(self, value: object, error: Exception | None, timeout: float) -> AssertionError:
+        last = repr(value) if error is None else f"{type(error).__name__}: {error}"
+        return self._timed_out(f"still waiting after {timeout:g} s: the condition gave {last}")
+
+    def _timed_out(self, found: str) -> AssertionError:
+        summary, error = _tried(self.summary)  # the broker may be paused or killed
+        return AssertionError(f"{found}; {summary or error}{_advice()}")
 
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""
@@ -187,10 +228,43 @@ def no_group(name: str, known: Mapping[str, object]) -> LookupError:
     return LookupError(f"there is no group {name!r}; there are: {', '.join(sorted(known)) or 'none'}")
 
 
+def _has_passed(ends_s: float) -> bool:
+    return not perf_counter() <= ends_s  # true for a timeout of NaN, too
+
+
+def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
+    """The result of a call, or its error. Raises Forked, which no wait can mend."""
+    try:
+        return call(), None
+    except Forked:
+        raise
+    except Exception as error:
+        return None, error
+
+
+async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Exception | None]:
+    """The result of an awaitable, or its error. It is cancelled at ``ends_s``."""
+    task = asyncio.ensure_future(awaitable)
+    try:
+        while not task.done():
+            await _sleep()
+            if not task.done() and _has_passed(ends_s):
+                return None, TimeoutError("it hasn't returned")
+        return _tried(task.result)
+    finally:
+        if task is not awaitable:
+            task.cancel()
+
+
+async def _sleep() -> None:
+    """``asyncio.sleep`` never ends while freezegun stops the event loop's clock."""
+    await asyncio.to_thread(time.sleep, POLL_S)
+
+
 def _advice() -> str:
     """A hint for a wait that blocked the event loop, and so the clients that it waited for."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:
         return ""
-    return "; this wait blocked the event loop: in a coroutine, wait with asyncio.to_thread"
+    return "; this wait blocked the event loop: in a coroutine, await wait_for_async or wait_for_records_async"

@@ -20,6 +20,8 @@ from walrusmq.testing.refusals import refuse
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Context
 
+__tracebackhide__ = True
+
 Request = Literal[
     "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup",
     "Heartbeat", "LeaveGroup", "SyncGroup", "CreateTopics", "DeleteTopics", "InitProducerId",

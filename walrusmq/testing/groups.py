@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.client.committed import decode_assignment
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.testing.contents import Group, Member, no_group
@@ -11,6 +12,8 @@ from walrusmq.testing.contents import Group, Member, no_group
 if TYPE_CHECKING:
     from walrusmq.broker.groups.group import Group as CoordinatedGroup
     from walrusmq.broker.handlers.context import Services
+
+__tracebackhide__ = True
 
 
 async def groups_of(node: Services) -> dict[str, Group]:
@@ -61,6 +64,8 @@ async def delete_groups(node: Services) -> None:
 
 
 def _coordinated(node: Services, name: str) -> CoordinatedGroup:
+    if OFFSETS_TOPIC not in node.image.topics_by_name:
+        raise no_group(name, {})
     group = node.groups().group(name)
     if group is None:
         raise no_group(name, {group.group_id: group for group in node.groups().groups()})

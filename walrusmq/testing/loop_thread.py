@@ -3,46 +3,93 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import selectors
+import sys
 import threading
-import time
+import weakref
 from collections.abc import Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
+from walrusmq.segments.stopwatch import perf_counter
+
+__tracebackhide__ = True
+
 T = TypeVar("T")
+
+ANSWER_S = 60.0
+"""The timeout for each call into the thread. They take milliseconds unless the machine is busy."""
+
+
+class Forked(RuntimeError):
+    """A forked process has a copy of the object, but not its thread."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "this broker runs in the process that started it, not in this forked one: here, connect a client to its "
+            "bootstrap_servers, or start another broker"
+        )
 
 
 class SteadyLoop(asyncio.SelectorEventLoop):
     """Uses real time even while a test freezes the clock. Otherwise no wait would ever end."""
 
-    time = staticmethod(time.monotonic)
-
-
-def steady_s() -> float:
-    """Real seconds, even while a test freezes time."""
-    return SteadyLoop.time()
+    time = staticmethod(perf_counter)
 
 
 class LoopThread:
-    """Runs coroutines for other threads until it is stopped."""
+    """Runs coroutines for other threads until it is stopped. Each wait for it ends after `ANSWER_S`."""
 
     def __init__(self, name: str) -> None:
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self._name = name
+        self._pid = os.getpid()
+        self.ident: int | None = None
+        """The thread's id in log records."""
+        self._selector: selectors.BaseSelector | None = None
+        self._loop: Future[asyncio.AbstractEventLoop] = Future()
+        self._has_ended: Future[None] = Future()
         self._is_over = asyncio.Event()
-        self._is_running = threading.Event()
         self._may_go_on = threading.Event()
         self._may_go_on.set()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._thread: threading.Thread | None = None
 
     def start(self) -> None:
         """Start the thread, and return once it accepts coroutines."""
-        self._thread.start()
-        self._is_running.wait()
+        monkey = sys.modules.get("gevent.monkey")
+        if monkey is not None and monkey.is_module_patched("threading"):
+            # A Thread would be a greenlet, which stands still while a client that is written in C blocks.
+            monkey.get_original("_thread", "start_new_thread")(self._run, ())
+        else:
+            self._thread = threading.Thread(target=self._run, name=self._name, daemon=True)
+            self._thread.start()
+        self.result(self._loop)
+        _running.add(self)
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether the thread runs in a process from which this one was forked."""
+        return self._pid != os.getpid()
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
-        """Run a coroutine in the thread, and return a future for its result."""
-        assert self._loop is not None, "started first"
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+        """Run a coroutine in the thread, and return a future for its result. Raises Forked."""
+        if self.is_forked:
+            coroutine.close()
+            raise Forked
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop.result())
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine in the thread, and return its result. Raises Forked and TimeoutError."""
+        return self.result(self.submit(coroutine))
+
+    def result(self, future: Future[T]) -> T:
+        """Wait for something that the thread does. Cancels it and raises TimeoutError if it takes too long."""
+        if not wait([future], ANSWER_S).done:
+            future.cancel()
+            raise TimeoutError(f"the broker didn't answer within {ANSWER_S:g} s")
+        if (error := future.exception()) is not None:
+            raise error  # result() would add its own frames to the traceback
+        return future.result()
 
     @property
     def is_paused(self) -> bool:
@@ -51,32 +98,65 @@ class LoopThread:
 
     def pause(self) -> None:
         """Block the loop, and return once it has stopped."""
-        assert self._loop is not None, "started first"
-        stands_still = threading.Event()
+        stands_still: Future[None] = Future()
 
         def hold() -> None:
-            stands_still.set()
-            self._may_go_on.wait()
+            if stands_still.set_running_or_notify_cancel():
+                stands_still.set_result(None)
+            while not self._may_go_on.wait(ANSWER_S):  # gevent refuses an endless wait for another thread
+                pass
 
         self._may_go_on.clear()
-        self._loop.call_soon_threadsafe(hold)
-        stands_still.wait()
+        self._loop.result().call_soon_threadsafe(hold)
+        self.result(stands_still)
 
     def resume(self) -> None:
-        """Resume the loop. Does nothing unless it is paused."""
+        """Resume the loop. Does nothing unless it is paused. Raises Forked."""
+        if self.is_forked:
+            raise Forked
         self._may_go_on.set()
 
     def stop(self) -> None:
-        """Cancel the remaining tasks, and wait until the thread has ended."""
-        assert self._loop is not None, "started first"
-        self._loop.call_soon_threadsafe(self._is_over.set)
-        self._thread.join()
+        """Cancel the remaining tasks, and wait until the thread has ended. Does nothing in a forked process."""
+        if self.is_forked:
+            return
+        _running.discard(self)
+        self._loop.result().call_soon_threadsafe(self._is_over.set)
+        self.result(self._has_ended)
+        if self._thread is not None:
+            self._thread.join(ANSWER_S)
 
     def _run(self) -> None:
-        with asyncio.Runner(loop_factory=SteadyLoop) as runner:
-            runner.run(self._serve())
+        self.ident = threading.get_ident()
+        self._has_ended.set_running_or_notify_cancel()
+        try:
+            self._selector = selectors.DefaultSelector()
+            with asyncio.Runner(loop_factory=lambda: SteadyLoop(self._selector)) as runner:
+                runner.run(self._serve())
+        except BaseException as error:
+            (self._has_ended if self._loop.done() else self._loop).set_exception(error)
+        else:
+            self._has_ended.set_result(None)
 
     async def _serve(self) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._is_running.set()
+        self._loop.set_result(asyncio.get_running_loop())
         await self._is_over.wait()
+
+    def _release_sockets(self) -> None:
+        """Replace this process's copies of the loop's sockets. Their objects still own the numbers."""
+        assert self._selector is not None, "started first"
+        with open(os.devnull) as nothing:
+            for key in list(self._selector.get_map().values()):
+                os.dup2(nothing.fileno(), key.fd, inheritable=False)
+
+
+_running: weakref.WeakSet[LoopThread] = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    """A child's copies would keep the broker's ports and connections open after the broker has closed them."""
+    while _running:
+        _running.pop()._release_sockets()
+
+
+os.register_at_fork(after_in_child=_after_fork)

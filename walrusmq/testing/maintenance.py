@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.retention import Retention
     from walrusmq.segments.partition import Partition
 
+__tracebackhide__ = True
+
 
 async def roll_over(node: Services, topic: str) -> None:
     """Seal the open segment of each partition of a topic. Raises UnknownTopicOrPartition."""

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.segments.partition import Partition
 
+__tracebackhide__ = True
+
 READ_BYTES = 1 << 20
 """How much is read from a partition at a time."""
 RETRY_S = 0.002

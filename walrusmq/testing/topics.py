@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.handlers.context import Services
 
+__tracebackhide__ = True
+
 
 async def create_topic(node: Services, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:
     """Create a topic that can be used at once, on all nodes. Raises BrokerError, as `Admin` does."""

@@ -12,10 +12,9 @@ from walrusmq.client.records import Record
 from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Group, Member, Span
 from walrusmq.testing.loop_thread import LoopThread
 
-T = TypeVar("T")
+__tracebackhide__ = True
 
-ANSWER_S = 60.0
-"""The timeout for each call."""
+T = TypeVar("T")
 
 
 class OverTheWire(Contents):
@@ -72,7 +71,7 @@ class OverTheWire(Contents):
     def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         if self._thread is None:
             raise RuntimeError("this isn't running: use it in a with block, or call start() first")
-        return self._thread.submit(asyncio.wait_for(work(), ANSWER_S)).result()
+        return self._thread.run(work())
 
 
 class ExistingBroker(OverTheWire):
@@ -99,7 +98,8 @@ class ExistingBroker(OverTheWire):
     def __exit__(self, *_: object) -> None:
         assert self._thread is not None, "entered first"
         try:
-            self._ask(self._clean_up)
+            if not self._thread.is_forked:
+                self._ask(self._clean_up)
         finally:
             self._thread.stop()
             self._thread = None
