@@ -33,6 +33,13 @@ def test_the_version_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().out == f"walrusmq {__version__}\n" * 2
 
 
+@pytest.mark.parametrize(
+    ("typed", "meant"), [("version", "--version"), ("help", "--help"), ("help topic create", "topics create --help")]
+)
+def test_habits_from_other_tools_work(typed: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert (main(typed.split()), capsys.readouterr()) == (main(meant.split()), capsys.readouterr())
+
+
 def test_the_help_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--help"]) == 0
     out = capsys.readouterr().out

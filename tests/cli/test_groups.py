@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
+from walrusmq.blocking import Producer
 from walrusmq.cli import main
 from walrusmq.testing import Broker
 
@@ -39,7 +41,7 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
     assert "lag 3" in said(capsys, "groups", "describe", "billing")
 
     assert said(capsys, "groups", "delete", "billing", "--yes") == "deleted billing\n"
-    assert "GROUP_ID_NOT_FOUND" in said(capsys, "groups", "describe", "billing", code=1)
+    assert "groups describe: group billing: " in said(capsys, "groups", "describe", "billing", code=1)
 
 
 def test_a_reset_needs_a_valid_target_and_a_group_with_offsets(capsys: pytest.CaptureFixture[str]) -> None:
@@ -56,3 +58,21 @@ def test_get_returns_each_queue_entry_once(capsys: pytest.CaptureFixture[str]) -
     assert said(capsys, "get", "jobs", code=1) == "EMPTY\n"
     assert said(capsys, "get", "jobs", "--cursor", "other") == "one\n"
     assert "there is no topic none" in said(capsys, "put", "none", "x", code=1)
+
+
+def test_a_reset_says_how_it_reads_a_number_that_is_no_offset(
+    broker: Broker, capsys: pytest.CaptureFixture[str]
+) -> None:
+    now_s = int(time.time())
+    with Producer(broker.bootstrap_servers) as producer:
+        for age_s in (200, 100, 0):
+            producer.send("timed", "x", timestamp_ms=(now_s - age_s) * 1000)
+    for to, offset, note in (
+        (2, 2, ""),
+        (99, 3, "out of range in timed-0"),
+        *(((now_s - 150) * ticks, 1, "taken as a timestamp") for ticks in (1, 10**3, 10**6, 10**9)),
+    ):
+        assert main(["groups", "reset", "timely", "-t", "timed", "--to", str(to), "--json"]) == 0
+        out, err = capsys.readouterr()
+        assert json.loads(out)["partitions"][0]["after"] == offset
+        assert note in err if note else not err

@@ -99,7 +99,7 @@ def test_brokers_without_details_are_still_listed(
     answer(DescribeClusterResponse(cluster_id="c", controller_id=4, brokers=brokers))
     assert main(["nodes", *ANY]) == 0
     assert [line.split()[:5] for line in capsys.readouterr().out.splitlines()[1:]] == [
-        ["4", "controller", "live", "-", "k:4"],
+        ["4", "-", "live", "-", "k:4"],
         ["5", "-", "live", "-", "k:5"],
     ]
 
@@ -151,3 +151,17 @@ def test_a_single_node_is_listed_and_cannot_be_removed(broker: Broker, capsys: p
     out, err = capsys.readouterr()
     assert out.splitlines()[1].split()[:6] == ["1", "controller", "live", "0.0", "s", address]
     assert err == "walrusmq node remove: node 1 is the only voter: without it there is no cluster\n"
+
+
+def test_force_is_accepted_for_a_removal(answer: Callable[..., None]) -> None:
+    answer(described(live(), DEAD), UnregisterBrokerResponse())
+    assert main(["node", "remove", "1", "--force", *ANY]) == 0
+
+
+def test_a_setting_may_be_negative_or_have_a_unit(capsys: pytest.CaptureFixture[str]) -> None:
+    with Broker() as broker:
+        where = "-b", f"PLAINTEXT://{broker.bootstrap_servers},"
+        assert main(["node", "set", "log.retention.bytes", "-1", *where]) == 0
+        assert main(["node", "set", *where, "log.retention.ms=1h"]) == 0
+        assert main(["node", "set", "log.retention.ms", "--rest", *where]) == 2
+    assert capsys.readouterr().out == "set log.retention.bytes to -1\nset log.retention.ms to 3600000\n"

@@ -55,13 +55,13 @@ def test_json_describes_partitions_and_settings(capsys: pytest.CaptureFixture[st
 @pytest.mark.parametrize(
     ("words", "code", "told"),
     [
-        (["create", "there"], 1, "TOPIC_ALREADY_EXISTS"),
+        (["create", "there"], 1, "there: Topic 'there' already exists"),
         (["create", "there", "--if-missing"], 0, "there already exists"),
-        (["create", "x", "-c", "retention"], 2, "'retention' should look like retention.ms=3600000"),
+        (["create", "x", "-c", "retention"], 2, "'retention' should look like retention.ms=7d"),
         (["create", "x", "-c", "retention=1"], 1, "Unknown topic config name: retention"),
-        (["create", "a b"], 1, "INVALID_TOPIC"),
+        (["create", "a b"], 1, "a b: Topic name is invalid"),
         (["alter", "there"], 2, "say what to change"),
-        (["alter", "there", "-p", "1"], 1, "INVALID_PARTITIONS"),
+        (["alter", "there", "-p", "1"], 1, "there: Topic already has 1"),
         (["describe", "nowhere"], 1, "there is no topic nowhere"),
         (["delete", "nowhere", "--yes"], 1, "there is no topic nowhere"),
         (["delete", "there"], 1, "can't ask you to confirm, since the input isn't a terminal: add --yes"),
@@ -77,3 +77,12 @@ def test_errors_are_reported_in_one_line(
     assert out == ""
     assert err.count("\n") == 1
     assert told in err
+
+
+def test_values_may_have_units(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["topic", "create", "typed", "-r", "1", "-c", "retention.ms=7d", "-c", "preallocate=no"]) == 0
+    assert main(["topics", "alter", "typed", "-c", "retention.bytes = 1GB"]) == 0
+    capsys.readouterr()
+    assert main(["topics", "describe", "typed", "--json"]) == 0
+    (topic,) = json.loads(capsys.readouterr().out)
+    assert topic["configs"] == {"retention.ms": "604800000", "preallocate": "false", "retention.bytes": "1000000000"}

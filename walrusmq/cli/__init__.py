@@ -32,6 +32,8 @@ HABITS = {
     **{typed: f"node {verb}" for verb in ("set", "drain", "remove", "recover") for typed in (verb, f"nodes {verb}")},
     "gateway": "serve --gateway-listen",
 }
+#: Other spellings that work.
+ALIASES = {"topic": "topics", "group": "groups"}
 #: A shell sets this variable when it asks for completions.
 COMPLETION_VARIABLE = "_WALRUSMQ_COMPLETE"
 PROGRAM = "walrusmq"
@@ -92,6 +94,7 @@ class Commands(Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in COMMANDS:
             raise click.UsageError(_no_command(args[0]), ctx)
         if (typed := " ".join(args[:2])) in HABITS:
@@ -155,6 +158,10 @@ def _run(words: list[str]) -> int:
         return shell_complete(commands, {}, PROGRAM, COMPLETION_VARIABLE, os.environ[COMPLETION_VARIABLE])
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # paths may have characters that the terminal can't show
+    if words[:1] == ["help"]:
+        words = [*words[1:], "--help"]
+    elif words == ["version"]:
+        words = ["--version"]
     # Startup creates little garbage. Collecting it would make startup 10% slower.
     gc.disable()
     try:

@@ -27,19 +27,17 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
 def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
     if ctx.resilient_parsing:  # during shell completion
         return text or ""
-    from walrusmq.client.addresses import parse_addresses
+    from walrusmq.client.addresses import address_text, parse_addresses
 
     if text is None:
         from walrusmq.cli import local_brokers
 
         return local_brokers.find()
     try:
-        parse_addresses(text)
+        addresses = parse_addresses(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
-    return text
-
-
-def address_text(host: str, port: int) -> str:
-    """``host:port``, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    for each in addresses:
+        if each.needs_tls or each.needs_login:
+            raise click.BadParameter(f"{each} needs TLS or a login, which the commands don't support")
+    return ",".join(address_text(each.host, each.port) for each in addresses)

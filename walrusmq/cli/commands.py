@@ -6,12 +6,13 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
 from typing import Any
 
 import click
 from click.exceptions import Exit, NoArgsIsHelpError
 
-from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt
+from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt, printable
 
 HELP_COLUMNS = 100
 OPTIONS = "Options"
@@ -141,15 +142,20 @@ def show_result(as_json: bool, result: object, text: str) -> None:
     """Print what a command did, as one line of JSON or as text."""
     import json
 
-    click.echo(json.dumps(result) if as_json else text)
+    tell(json.dumps(result) if as_json else text)
+
+
+def tell(line: str, *, err: bool = False) -> None:
+    """Print one line. Names in it may come from any client or broker, so control characters are escaped."""
+    click.echo(printable(line), err=err)
 
 
 def confirm(question: str) -> None:
     """Raise Abort unless the user confirms."""
-    if not sys.stdin.isatty():
+    if sys.stdin is None or not sys.stdin.isatty():
         raise Failed("can't ask you to confirm, since the input isn't a terminal: add --yes")
     with at_stop_signals(interrupt):  # the prompt blocks the event loop
-        click.confirm(question, abort=True, err=True)
+        click.confirm(printable(question), abort=True, err=True)
 
 
 def count(number: int, thing: str) -> str:
@@ -169,7 +175,7 @@ def report(error: click.ClickException) -> None:
         advice = "" if message.endswith("?") else f" (see `{path} --help`)"
         message = " ".join(message.split())  # click puts choices on lines of their own
         message = f"{message[:1].lower()}{message[1:].rstrip('.')}{advice}"
-    click.echo(f"{click.style(f'{path}:', fg='red', bold=True)} {message}", err=True, color=colors_wanted())
+    click.echo(f"{click.style(f'{path}:', fg='red', bold=True)} {printable(message)}", err=True, color=colors_wanted())
 
 
 def colors_wanted() -> bool | None:
@@ -180,15 +186,35 @@ def colors_wanted() -> bool | None:
 def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
     """Run an async command, and turn client errors into command errors."""
     import asyncio
+    import logging
 
+    from walrusmq.cli.explanations import explained
     from walrusmq.client.errors import ClientError
+    from walrusmq.protocol.errors import MalformedMessage, UnencodableMessage
 
+    class Warnings(logging.Handler):
+        """Prints the clients' warnings, unless the command sets up a log of its own."""
+
+        def emit(self, record: logging.LogRecord) -> None:
+            with suppress(OSError):  # nobody reads standard error
+                tell(f"{path}: {record.getMessage()}", err=True)
+                if record.exc_info:
+                    click.echo(logging.Formatter().formatException(record.exc_info), err=True)
+
+    path = click.get_current_context().command_path
+    last_resort, logging.lastResort = logging.lastResort, Warnings(logging.WARNING)
     try:
         return asyncio.run(_until_stopped(work))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
     except ClientError as error:
-        raise Failed(str(error)) from error
+        raise Failed(explained(error)) from error
+    except UnencodableMessage as error:
+        raise Failed(f"a name is too long or isn't valid text, or a number is too large: {error}") from error
+    except MalformedMessage as error:
+        raise Failed(f"the broker's answer can't be read: {error}") from error
+    finally:
+        logging.lastResort = last_resort
 
 
 async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:

@@ -10,15 +10,19 @@ import time
 from collections.abc import AsyncIterator
 from dataclasses import asdict, dataclass
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq import __version__
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import command, count, json_option
+from walrusmq.cli.commands import command, count, json_option, tell
+from walrusmq.cli.explanations import explained
 from walrusmq.cli.nodes import UP, described
+from walrusmq.cli.terminal import printable
+from walrusmq.client.addresses import address_text
+from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 
@@ -67,7 +71,9 @@ async def doctor(as_json: bool, bootstrap: str) -> int:
         findings.append(finding)
         if not as_json:
             mark = click.style(f"{finding.verdict:<8}", fg=COLORS[finding.verdict], bold=True)
-            click.echo(f"{mark} {finding.what}" + (f"\n         {finding.advice}" if finding.advice else ""))
+            click.echo(f"{mark} {printable(finding.what)}")
+            if finding.advice:
+                tell(f"         {finding.advice}")
     if as_json:
         click.echo(json.dumps([asdict(finding) for finding in findings], indent=2))
     return FAILED if any(finding.verdict is Verdict.BAD for finding in findings) else 0
@@ -75,7 +81,6 @@ async def doctor(as_json: bool, bootstrap: str) -> int:
 
 async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
     from walrusmq.client.admin import Admin
-    from walrusmq.client.errors import ClientError
 
     yield Finding(Verdict.GOOD, f"walrusmq {__version__} on Python {platform.python_version()}")
     yield file_limit(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
@@ -91,7 +96,9 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
                     yield finding
     except ClientError as error:
         yield Finding(
-            Verdict.BAD, str(error), "start a broker with `walrusmq serve`, or pass another address with --bootstrap"
+            Verdict.BAD,
+            explained(error),
+            "start a broker with `walrusmq serve`, or pass another address with --bootstrap",
         )
 
 
@@ -129,26 +136,33 @@ def versions(cluster: DescribeClusterResponse) -> Finding:
 
 async def _look_at(admin: Admin, node: Node) -> list[Finding]:
     """Ask a node itself, at the address that it advertises."""
-    from walrusmq.client.errors import ClientError
-
     began = time.time()
     request = DescribeClusterRequest(include_details=True)
     try:
         told, disks = await asyncio.gather(
-            admin.ask(request, node=node.node_id, version=0),
-            admin.ask(DescribeLogDirsRequest(topics=[]), node=node.node_id),
+            _ask_if_offered(admin, node, request), _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
         )
     except ClientError as error:
-        return [Finding(Verdict.BAD, f"node {node.node_id} can't be reached", str(error))]
-    findings = [Finding(Verdict.GOOD, f"node {node.node_id} answers at {node.host}:{node.port}")]
-    if told.clock_ms != UNKNOWN:
+        return [Finding(Verdict.BAD, f"node {node.node_id} can't be reached", explained(error))]
+    findings = [Finding(Verdict.GOOD, f"node {node.node_id} answers at {address_text(node.host, node.port)}")]
+    if told is not None and told.clock_ms != UNKNOWN:
         findings.append(clock(node.node_id, told.clock_ms, began * 1000, time.time() * 1000))
     findings += [
         disk(node.node_id, each.log_dir, each.usable_bytes, each.total_bytes)
-        for each in disks.results
+        for each in (() if disks is None else disks.results)
         if each.total_bytes > 0
     ]
     return findings
+
+
+async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
+    """A node's response, or None if it doesn't offer the request, as some other brokers don't."""
+    try:
+        return await admin.ask(request, node=node.node_id)
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+        return None
 
 
 def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Finding:

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.commands import Failed, count, show_result
-from walrusmq.cli.nodes import UP, described
+from walrusmq.cli.explanations import refusal
+from walrusmq.cli.nodes import UP, walrusmq_nodes
 from walrusmq.cli.rollover import refused_rollovers
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.client.errors import the_one
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
@@ -98,7 +99,7 @@ async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
 
 async def _set_draining(node_id: int, admin: Admin, *, is_draining: bool) -> None:
     """Change the setting on the node itself: no other node accepts it. Raises Failed."""
-    nodes = {node.node_id: node for node in (await described(admin)).details}
+    nodes = await walrusmq_nodes(admin)
     node = nodes.get(node_id)
     if node is None:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
@@ -122,9 +123,9 @@ async def change_settings(node_id: int | None, values: dict[str, str | None], ad
     brokers = (await admin.describe_cluster()).nodes
     asked = None if len(brokers) == 1 else node_id  # the only broker may be a gateway, which forwards the request
     response: IncrementalAlterConfigsResponse = await admin.ask(request, node=asked, version=VERSION)
-    (outcome,) = response.responses
+    outcome = the_one(response.responses, "changing the setting")
     if outcome.error_code:
-        raise Failed(outcome.error_message or ErrorCode(outcome.error_code).name)
+        raise Failed(refusal(outcome.error_code, "changing the setting", outcome.error_message))
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:

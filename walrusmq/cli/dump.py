@@ -10,7 +10,7 @@ import click
 
 from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_in
 from walrusmq.cli import FAILED
-from walrusmq.cli.commands import Failed, command, count, json_option, show_result
+from walrusmq.cli.commands import Failed, command, count, json_option
 from walrusmq.cli.record_lines import json_line, shown_line
 from walrusmq.cli.terminal import printable
 from walrusmq.client.records import Record
@@ -44,7 +44,7 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     logs = [log for path in paths for log in _logs(path)]
     for log in logs:
         if len(logs) > 1 and not is_brief and not as_json:
-            click.secho(f"\n==> {log} <==", bold=True)
+            click.secho(f"\n==> {printable(str(log))} <==", bold=True)
         try:
             with log.open("rb") as file:
                 segment = Inspection(log, file.fileno())
@@ -56,7 +56,7 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
                     _show_index(segment, as_json)
         except OSError as error:
             why = error.strerror
-            show_result(as_json, {"type": "segment", "path": str(log), "problems": [why]}, f"{log}: {why}")
+            _show(as_json, {"type": "segment", "path": str(log), "problems": [why]}, printable(f"{log}: {why}"))
             is_intact = False
         else:
             _show_checks(segment, as_json)
@@ -82,10 +82,10 @@ def _show_batches(segment: Inspection, with_records: bool, as_json: bool) -> Non
         click.secho(BATCH_ROW.format(*headings), fg="cyan", bold=True)
     for found in segment.scan():
         if isinstance(found, Damage):
-            text = click.style(f"{found.position:>10}  DAMAGED: {found.reason}", fg="red")
-            show_result(as_json, {"type": "damage", **found._asdict()}, text)
+            text = click.style(f"{found.position:>10}  DAMAGED: {printable(found.reason)}", fg="red")
+            _show(as_json, {"type": "damage", **found._asdict()}, text)
             continue
-        show_result(as_json, {"type": "batch", "position": found.position, **found.header._asdict()}, _row(found))
+        _show(as_json, {"type": "batch", "position": found.position, **found.header._asdict()}, _row(found))
         if with_records:
             _show_records(segment, found, as_json)
 
@@ -113,9 +113,7 @@ def _show_records(segment: Inspection, batch: Batch, as_json: bool) -> None:
     for each in records:
         headers = tuple((printable(name), value) for name, value in each.headers)
         record = Record(segment.topic or "", segment.partition or 0, *each._replace(headers=headers))
-        show_result(
-            as_json, {"type": "record", **json.loads(json_line(record))}, " " * 14 + shown_line(record).decode()
-        )
+        _show(as_json, {"type": "record", **json.loads(json_line(record))}, " " * 14 + shown_line(record).decode())
 
 
 def _show_index(segment: Inspection, as_json: bool) -> None:
@@ -124,7 +122,7 @@ def _show_index(segment: Inspection, as_json: bool) -> None:
         click.secho("\n" + INDEX_ROW.format("POSITION", "INDEXED OFFSET", "NEWEST BEFORE IT"), fg="cyan", bold=True)
     for entry in entries:
         row = INDEX_ROW.format(entry.position, entry.offset, _time(entry.max_timestamp_before))
-        show_result(as_json, {"type": "index", **entry._asdict()}, row)
+        _show(as_json, {"type": "index", **entry._asdict()}, row)
     if not as_json:
         click.echo("" if entries else "\nNo index on disk. That is normal for small and open segments.\n")
 
@@ -137,7 +135,13 @@ def _show_checks(segment: Inspection, as_json: bool) -> None:
     if segment.batches:
         parts.append(f"offsets {segment.first_offset}-{segment.last_offset}")
     parts += count(segment.records, "record"), count(segment.size_bytes, "byte")
-    show_result(as_json, facts, "\n  ".join([f"{verdict} {segment.path}: {', '.join(parts)}", *segment.problems]))
+    lines = [f"{segment.path}: {', '.join(parts)}", *segment.problems]
+    _show(as_json, facts, f"{verdict} " + "\n  ".join(map(printable, lines)))
+
+
+def _show(as_json: bool, result: object, escaped: str) -> None:
+    """Unlike ``show_result``, this keeps colours and line breaks."""
+    click.echo(json.dumps(result) if as_json else escaped)
 
 
 def _time(timestamp_ms: int | None) -> str:

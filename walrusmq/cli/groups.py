@@ -4,20 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterable, Mapping
+import time
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.explanations import explained
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.tables import show_table
+from walrusmq.client.errors import BrokerError
+from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
     from walrusmq.client.metadata import TopicPartition
     from walrusmq.client.offsets import Moment
+
+PLACES = {"earliest": "earliest", "beginning": "earliest", "start": "earliest", "latest": "latest", "end": "latest"}
+FIRST_TIMESTAMP_S = 1_000_000_000
+"""September 2001. A smaller number isn't taken for a time."""
+YEAR_S = 365 * 86_400
+TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
+"""Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
+MAX_OFFSET_DIGITS = 19
 
 
 @click.group("groups", cls=Group)
@@ -34,16 +46,24 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:
         states = await admin.list_groups()
-        offsets = dict(zip(states, await asyncio.gather(*map(admin.group_offsets, states)), strict=True))
-        ends = await _ends(admin, {where.topic for each in offsets.values() for where in each})
+        offsets = dict(zip(states, await asyncio.gather(*(_offsets(admin, name) for name in states)), strict=True))
+        ends = await _ends(admin, {where.topic for each in offsets.values() for where in each or ()})
     rows: list[dict[str, Any]] = [
-        {"group": name, "state": states[name], "lag": _lag(offsets[name], ends), "topics": _topics(offsets[name])}
-        for name in sorted(states)
+        {
+            "group": name,
+            "state": states[name],
+            "lag": None if own is None else _lag(own, ends),
+            "topics": _topics(own or ()),
+        }
+        for name, own in sorted(offsets.items())
     ]
     if as_json:
         click.echo(json.dumps(rows, indent=2))
     elif rows:
-        shown = [(row["group"], row["state"], f"{row['lag']:,}", ", ".join(row["topics"])) for row in rows]
+        shown = [
+            (row["group"], row["state"], "-" if row["lag"] is None else f"{row['lag']:,}", ", ".join(row["topics"]))
+            for row in rows
+        ]
         show_table(("GROUP", "STATE", "LAG", "TOPICS"), shown)
     else:
         click.echo("There are no consumer groups.", err=True)
@@ -85,18 +105,19 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     if as_json:
         click.echo(json.dumps(facts, indent=2))
         return
-    click.echo(f"{name}: {group.state}, {count(len(group.members), 'member')}, lag {facts['lag']:,}")
+    tell(f"{name}: {group.state}, {count(len(group.members), 'member')}, lag {facts['lag']:,}")
     if partitions:
         columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
         rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
-        show_table([column.upper() for column in columns], rows)
+        show_table([column.upper() for column in columns], rows, key_columns=2)
 
 
 def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
     """``"earliest"``, ``"latest"``, a time, or an offset as an int."""
-    if text in ("earliest", "latest"):
-        return text
-    if text.isdecimal():
+    text = text.strip()
+    if text.lower() in PLACES:
+        return PLACES[text.lower()]
+    if text.isdecimal() and len(text) <= MAX_OFFSET_DIGITS:
         return int(text)
     try:
         return parse_moment(text)
@@ -107,7 +128,9 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
 @groups.command("reset")
 @click.argument("name", metavar="GROUP")
 @click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Default: all of the group's topics.")
-@click.option("--to", required=True, callback=_moment, help="earliest, latest, an offset, or a time such as 10m.")
+@click.option(
+    "--to", required=True, callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m."
+)
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
 @json_option
 @bootstrap_option
@@ -123,9 +146,7 @@ async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, a
         wanted = topics or _topics(before)
         if not wanted:
             raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
-        after: dict[TopicPartition, int] = {}
-        for topic in wanted:
-            after |= await _places(admin, topic, to)
+        after = await (_near(admin, wanted, to) if isinstance(to, int) else _places(admin, wanted, to))
         if not dry_run:
             await admin.reset_group(name, after)
     if as_json:
@@ -136,17 +157,33 @@ async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, a
         (where.topic, str(where.partition), str(before.get(where, "-")), str(offset))
         for where, offset in sorted(after.items())
     ]
-    show_table(("TOPIC", "PARTITION", "BEFORE", "AFTER"), rows)
+    show_table(("TOPIC", "PARTITION", "BEFORE", "AFTER"), rows, key_columns=2)
     if dry_run:
         click.echo("Nothing was changed.", err=True)
 
 
-async def _places(admin: Admin, topic: str, to: Moment) -> dict[TopicPartition, int]:
-    """The target offset in each partition, clamped to the partition's range."""
-    if not isinstance(to, int):
-        return await admin.find_offsets(topic, to)
-    first, end = await admin.find_offsets(topic, "earliest"), await admin.find_offsets(topic, "latest")
-    return {where: min(max(to, offset), end[where]) for where, offset in first.items()}
+async def _places(admin: Admin, topics: Iterable[str], at: Moment) -> dict[TopicPartition, int]:
+    return {where: offset for topic in topics for where, offset in (await admin.find_offsets(topic, at)).items()}
+
+
+async def _near(admin: Admin, topics: Sequence[str], number: int) -> dict[TopicPartition, int]:
+    """The offset nearest to a number in each partition. A number beyond all their ends may be a timestamp."""
+    first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
+    if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
+        moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
+        tell(f"No partition has offset {number}, so it is taken as a timestamp: {moment}.", err=True)
+        return await _places(admin, topics, timestamp_ms)
+    nearest = {where: min(max(number, first.get(where, 0)), last) for where, last in end.items()}
+    if outside := [str(where) for where in sorted(nearest) if nearest[where] != number]:
+        tell(f"Offset {number} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
+    return nearest
+
+
+def _as_timestamp_ms(number: int) -> int | None:
+    for ticks in TICKS_PER_SECOND:
+        if FIRST_TIMESTAMP_S <= number // ticks <= time.time() + YEAR_S:
+            return number * 1000 // ticks
+    return None
 
 
 @groups.command("delete")
@@ -158,14 +195,32 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
     """Delete groups with their committed offsets."""
     from walrusmq.client.admin import Admin
 
+    names = tuple(dict.fromkeys(names))
     async with Admin(bootstrap) as admin:
         for name in names:
-            await admin.describe_group(name)
+            await _check_exists(admin, name)
         if not yes:
             confirm(f"Delete {', '.join(names)}?")
         for name in names:
             await admin.delete_group(name)
             show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
+
+
+async def _check_exists(admin: Admin, name: str) -> None:
+    try:
+        await admin.describe_group(name)
+    except BrokerError as error:  # Kafka says this of groups that use its newer protocols too
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND or name not in await admin.list_groups():
+            raise
+
+
+async def _offsets(admin: Admin, name: str) -> dict[TopicPartition, int] | None:
+    """A group's offsets, or None with a warning, so that one group doesn't hide the others."""
+    try:
+        return await admin.group_offsets(name)
+    except BrokerError as error:
+        tell(f"The lag of {name} is unknown: {explained(error)}", err=True)
+        return None
 
 
 async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int]:
@@ -174,7 +229,7 @@ async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int
     present = [each for each in await admin.describe_topics() if each.name in wanted]
     led = {topic.name: [each.partition for each in topic.partitions if each.leader >= 0] for topic in present}
     if down := [f"{topic.name}-{each.partition}" for topic in present for each in topic.partitions if each.leader < 0]:
-        click.echo(f"The lag leaves out partitions whose leader is down: {', '.join(down)}", err=True)
+        tell(f"The lag leaves out partitions whose leader is down: {', '.join(down)}", err=True)
     found = await asyncio.gather(*(admin.find_offsets(name, partitions=numbers) for name, numbers in led.items()))
     return {where: end for each in found for where, end in each.items()}
 

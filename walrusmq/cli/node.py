@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, json_option, show_result
-from walrusmq.cli.nodes import UP, described
+from walrusmq.cli.commands import Failed, Group, json_option, show_result, tell
+from walrusmq.cli.explanations import refusal
+from walrusmq.cli.nodes import UP, walrusmq_nodes
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest, UnregisterBrokerResponse
 
@@ -22,6 +23,11 @@ ANSWER_TIMEOUT_MS = 45_000
 RETRY_S = 1.0
 """How often to ask for the progress of a handover."""
 VERSION = 0
+SET_EXAMPLES = """
+    walrusmq node set slow.request.ms 100
+    walrusmq node set log.retention.ms 7d
+    walrusmq node set slow.request.ms --reset
+"""
 
 
 def _node_ids(_: click.Context, __: click.Parameter, text: str | None) -> list[int] | None:
@@ -29,6 +35,13 @@ def _node_ids(_: click.Context, __: click.Parameter, text: str | None) -> list[i
         return None if text is None else [int(word) for word in text.split(",")]
     except ValueError:
         raise click.BadParameter(f"{text!r} isn't a list of node ids like 2,3") from None
+
+
+def _no_option(ctx: click.Context, _: click.Parameter, text: str | None) -> str | None:
+    """Let negative numbers pass as arguments, but no misspelt options."""
+    if text is not None and text.startswith("-") and not text[1:2].isdecimal():
+        raise click.NoSuchOption(text, ctx=ctx)
+    return text
 
 
 node_id = click.argument("node_id", type=int, metavar="ID")
@@ -42,9 +55,9 @@ def node() -> None:
     """
 
 
-@node.command("set", examples="walrusmq node set slow.request.ms 100\nwalrusmq node set slow.request.ms --reset")
-@click.argument("setting")
-@click.argument("value", required=False)
+@node.command("set", examples=SET_EXAMPLES, context_settings={"ignore_unknown_options": True})
+@click.argument("setting", callback=_no_option)
+@click.argument("value", required=False, callback=_no_option)
 @click.option("--reset", is_flag=True, help="Go back to the value that each node was started with.")
 @json_option
 @bootstrap_option
@@ -54,11 +67,16 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     The change survives restarts.
     """
     from walrusmq.cli.drain import change_settings
+    from walrusmq.cli.topics import plain_value
     from walrusmq.client.admin import Admin
 
+    if value is None and "=" in setting:
+        setting, _, value = setting.partition("=")
     if reset == (value is not None):
         raise click.UsageError("give either a value or --reset")
+    value = None if value is None else plain_value(setting, value)
     async with Admin(bootstrap) as admin:
+        await walrusmq_nodes(admin)
         await change_settings(None, {setting: value}, admin)
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
 
@@ -91,6 +109,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 
 @node.command("remove")
 @node_id
+@click.option("--force", is_flag=True, expose_value=False, help="Even if it is live. This is the default.")
 @json_option
 @bootstrap_option
 async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
@@ -104,7 +123,7 @@ async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
     try:
         async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
             await _remove(node_id, admin, as_json=as_json)
-    except asyncio.CancelledError:  # by Ctrl-C
+    except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
     show_result(
@@ -130,7 +149,7 @@ def recover(lost: list[int] | None, data_dir: str | None, config: str | None, ye
 
 
 async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
-    nodes = {node.node_id: node for node in (await described(admin)).details}
+    nodes = await walrusmq_nodes(admin)
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
@@ -138,10 +157,10 @@ async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
     while (answer := await _ask_to_remove(node_id, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
         if answer.error_message != told:
             told = answer.error_message or ""
-            click.echo(told, err=as_json)
+            tell(told, err=as_json)
         await asyncio.sleep(RETRY_S)
     if answer.error_code:
-        raise Failed(answer.error_message or ErrorCode(answer.error_code).name)
+        raise Failed(refusal(answer.error_code, f"removing node {node_id}", answer.error_message))
 
 
 async def _ask_to_remove(node_id: int, admin: Admin, staying: Sequence[int]) -> UnregisterBrokerResponse:

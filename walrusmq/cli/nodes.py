@@ -7,9 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from walrusmq.cli.bootstrap import address_text, bootstrap_option
-from walrusmq.cli.commands import Failed, command, json_option
+from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.commands import Failed, command, json_option, tell
+from walrusmq.cli.explanations import refusal
 from walrusmq.cli.tables import show_table
+from walrusmq.client.addresses import address_text
+from walrusmq.client.errors import ConnectError
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
     DescribeClusterRequest,
@@ -50,20 +53,50 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     else:
         show_table(HEADINGS, [_row(node, cluster.controller_id) for node in cluster.details])
     for problem in cluster.problems:
-        click.echo(f"walrusmq nodes: {problem}", err=True)
+        tell(f"walrusmq nodes: {problem}", err=True)
 
 
 async def described(admin: Admin) -> DescribeClusterResponse:
-    """Ask a broker to describe the cluster. Raises Failed."""
-    response: DescribeClusterResponse = await admin.ask(DescribeClusterRequest(include_details=True), version=VERSION)
-    if response.error_code:
-        raise Failed(f"the broker refuses to describe its cluster: {response.error_message}")
-    if not response.details:  # the broker isn't WalrusMQ and has only Kafka's fields
-        response.details = [
-            NodeDetails(node_id=broker.broker_id, host=broker.host, port=broker.port, state="live")
-            for broker in response.brokers
-        ]
-    return response
+    """Describe any cluster, as far as its brokers allow. Raises Failed."""
+    cluster = await _ask_for_details(admin)
+    if cluster.details:
+        return cluster
+    brokers = [(each.broker_id, each.host, each.port) for each in cluster.brokers]
+    if not brokers:
+        plain = await admin.describe_cluster()
+        cluster.cluster_id, brokers = plain.cluster_id or "", [each[:3] for each in plain.nodes]
+    cluster.details = [
+        NodeDetails(node_id=number, host=host, port=port, state="live") for number, host, port in brokers
+    ]
+    cluster.controller_id = UNKNOWN  # Kafka names a random broker
+    return cluster
+
+
+async def walrusmq_nodes(admin: Admin) -> dict[int, NodeDetails]:
+    """The nodes by id. Raises Failed unless the cluster is WalrusMQ.
+
+    Each command that needs WalrusMQ calls this first, because its requests mean something else to Kafka. There,
+    removing a node unregisters a live broker, and a rollover cancels a reassignment.
+    """
+    cluster = await _ask_for_details(admin)
+    if not cluster.details:
+        raise Failed("this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools")
+    return {node.node_id: node for node in cluster.details}
+
+
+async def _ask_for_details(admin: Admin) -> DescribeClusterResponse:
+    """Only WalrusMQ sends them. The result is empty if the broker doesn't offer the request."""
+    try:
+        cluster: DescribeClusterResponse = await admin.ask(
+            DescribeClusterRequest(include_details=True), version=VERSION
+        )
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+        return DescribeClusterResponse()
+    if cluster.error_code:
+        raise Failed(refusal(cluster.error_code, "describing the cluster", cluster.error_message))
+    return cluster
 
 
 def _as_json(cluster: DescribeClusterResponse) -> dict[str, Any]:

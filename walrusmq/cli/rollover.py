@@ -9,9 +9,11 @@ import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command, json_option, show_result
+from walrusmq.cli.commands import Failed, command, json_option, show_result, tell
+from walrusmq.cli.explanations import refusal
+from walrusmq.cli.nodes import walrusmq_nodes
 from walrusmq.cli.state import partitions_of
-from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.client.errors import the_one
 from walrusmq.protocol.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
@@ -31,7 +33,7 @@ PARTITIONS_AT_ONCE = 100
 
 @command("rollover")
 @click.argument("topic")
-@click.option("--partition", type=int, metavar="N", help="Only this partition.")
+@click.option("-p", "--partition", type=int, metavar="N", help="Only this partition.")
 @click.option("--to", type=int, metavar="ID", help="The node that should lead the next segments.")
 @json_option
 @bootstrap_option
@@ -44,10 +46,11 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
+        await walrusmq_nodes(admin)
         present = [each.partition_index for each in await partitions_of(topic, admin)]
         wanted = present if partition is None else [partition]
         problems = [
-            f"{topic}/{each.partition_index}: {each.error_message}"
+            f"{topic}/{each.partition_index}: {refusal(each.error_code, 'refused', each.error_message)}"
             async for each in refused_rollovers(admin, topic, wanted, to)
         ]
         after = await partitions_of(topic, admin)
@@ -66,7 +69,7 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
                 f"{topic}/{each.partition_index}: node {last.leader_id} leads segment {last.segment_id}",
             )
     for problem in problems:
-        click.echo(f"walrusmq rollover: {problem}", err=True)
+        tell(f"walrusmq rollover: {problem}", err=True)
     return FAILED if problems else 0
 
 
@@ -87,7 +90,7 @@ async def refused_rollovers(
         )
         response: AlterPartitionReassignmentsResponse = await admin.ask(request, version=VERSION)
         if response.error_code:
-            raise Failed(response.error_message or ErrorCode(response.error_code).name)
-        for outcome in response.responses[0].partitions:
+            raise Failed(refusal(response.error_code, f"rolling {topic} over", response.error_message))
+        for outcome in the_one(response.responses, f"rolling {topic} over").partitions:
             if outcome.error_code:
                 yield outcome

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, command
+from walrusmq.cli.commands import Failed, command, count
+from walrusmq.cli.nodes import walrusmq_nodes
+from walrusmq.client.errors import check, the_one
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     Cursor,
@@ -26,7 +29,7 @@ VERSION = 0
 
 @command("state")
 @click.argument("topic")
-@click.option("--partition", type=int, default=0, metavar="N", help="Default: 0.")
+@click.option("-p", "--partition", type=int, default=0, metavar="N", help="Default: 0.")
 @click.option("--all", "all_partitions", is_flag=True, help="Show all partitions, keyed by number.")
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
@@ -39,27 +42,29 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
+        await walrusmq_nodes(admin)
         states = {each.partition_index: _state(each) for each in await partitions_of(topic, admin)}
+    indent = 2 if sys.stdout.isatty() else None
     if all_partitions:
-        click.echo(json.dumps(states))
+        click.echo(json.dumps(states, indent=indent))
     elif partition in states:
-        click.echo(json.dumps(states[partition]))
+        click.echo(json.dumps(states[partition], indent=indent))
     else:
-        raise Failed(f"topic {topic} has {len(states)} partitions, numbered from 0")
+        raise Failed(f"topic {topic} has {count(len(states), 'partition')}, numbered from 0")
 
 
 async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartitionsResponsePartition]:
-    """All partitions of a topic with their segments, page by page. Raises Failed."""
+    """All partitions of a topic with their segments, page by page. Raises Failed or a ClientError."""
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
     found: list[DescribeTopicPartitionsResponsePartition] = []
     while True:
         response: DescribeTopicPartitionsResponse = await admin.ask(request, version=VERSION)
-        described = response.topics[0]
-        if described.error_code:
-            known = described.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            raise Failed(ErrorCode(described.error_code).name if known else f"there is no topic {topic}")
+        described = the_one(response.topics, f"topic {topic}")
+        if described.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise Failed(f"there is no topic {topic}")
+        check(described.error_code, f"topic {topic}")
         if not all(each.segments for each in described.partitions):
-            raise Failed("the broker doesn't report segments: this command needs WalrusMQ")
+            raise Failed("the broker doesn't report segments: upgrade it")
         found += described.partitions
         if response.next_cursor is None:
             return found

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.tables import show_table
 
 if TYPE_CHECKING:
@@ -25,16 +25,32 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
     configs = {}
     for text in texts:
         name, equals, value = text.partition("=")
-        if not equals:
-            raise click.BadParameter(f"{text!r} should look like retention.ms=3600000")
-        configs[name] = value
+        name = name.strip()
+        if not equals or not name:
+            raise click.BadParameter(f"{text!r} should look like retention.ms=7d")
+        configs[name] = plain_value(name, value)
     return configs
+
+
+def plain_value(name: str, text: str) -> str:
+    """A setting's value in the form that every broker takes: ``7d`` becomes a number. Raises UsageError."""
+    from walrusmq.broker.settings.typed_values import plain_config
+
+    try:
+        return plain_config(name, text)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
 
 
 def config_option(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add ``--config``. The command receives it as a dict."""
     return click.option(
-        "-c", "--config", multiple=True, callback=_configs, metavar="NAME=VALUE", help="A topic setting."
+        "-c",
+        "--config",
+        multiple=True,
+        callback=_configs,
+        metavar="NAME=VALUE",
+        help="A setting, such as retention.ms=7d.",
     )(function)
 
 
@@ -52,7 +68,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
         click.echo(json.dumps([{"topic": each.name, "partitions": len(each.partitions)} for each in found], indent=2))
     elif quiet:
         for each in found:
-            click.echo(each.name)
+            tell(each.name)
     elif found:
         show_table(("TOPIC", "PARTITIONS"), [(each.name, str(len(each.partitions))) for each in found])
     else:
@@ -62,7 +78,14 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 @topics.command("create")
 @click.argument("name", metavar="TOPIC")
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Default: the broker's num.partitions.")
-@click.option("--replicas", type=click.IntRange(1), metavar="N", help="Copies of each partition. WalrusMQ keeps one.")
+@click.option(
+    "-r",
+    "--replicas",
+    "--replication-factor",
+    type=click.IntRange(1),
+    metavar="N",
+    help="Copies of each partition. WalrusMQ keeps one.",
+)
 @config_option
 @click.option("--if-missing", is_flag=True, help="Do nothing if the topic exists.")
 @json_option
@@ -99,7 +122,7 @@ async def create(
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
         show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
     else:
-        click.echo(f"{name} already exists", err=True)
+        tell(f"{name} already exists", err=True)
 
 
 @topics.command("describe")
@@ -163,10 +186,10 @@ async def _facts(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
 
 def _show(facts: dict[str, Any]) -> None:
     partitions = facts["partitions"]
-    led = [each for each in partitions if each["leader"] >= 0]
+    led = [each for each in partitions if each["end_offset"] is not None]
     records = count(sum(each["end_offset"] - each["first_offset"] for each in led), "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
-    click.echo(f"{facts['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
+    tell(f"{facts['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
     rows = [
         (
             str(each["partition"]),
@@ -180,7 +203,7 @@ def _show(facts: dict[str, Any]) -> None:
     ]
     show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
     for name, value in facts["configs"].items():
-        click.echo(f"{name}={value}")
+        tell(f"{name}={value}")
 
 
 @topics.command("alter")
@@ -201,7 +224,7 @@ async def alter(
 
     changes: dict[str, str | None] = {**config, **dict.fromkeys(reset)}
     if not changes and partitions is None:
-        raise click.UsageError("say what to change, for example --config retention.ms=3600000 or --partitions 6")
+        raise click.UsageError("say what to change, for example --config retention.ms=7d or --partitions 6")
     async with Admin(bootstrap) as admin:
         before = await existing(admin, name)
         if changes:
@@ -224,6 +247,7 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
     """Delete topics with all their records."""
     from walrusmq.client.admin import Admin
 
+    names = tuple(dict.fromkeys(names))
     async with Admin(bootstrap) as admin:
         for name in names:
             await existing(admin, name)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from struct import Struct
 
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.errors import check
+from walrusmq.client.errors import check, the_one
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
@@ -57,7 +57,7 @@ async def fetch_committed(
         return [each.error_code for each in response.groups]
 
     response = await cluster.ask_coordinator(group, request, codes)
-    (answer,) = response.groups
+    answer = the_one(response.groups, f"the offsets of group {group}")
     check(answer.error_code, f"the offsets of group {group}")
     committed = {}
     for topic in answer.topics:

@@ -208,7 +208,7 @@ class Connection(asyncio.BufferedProtocol):
         except ConnectError as error:
             if error.reason != ConnectError.LOST:
                 raise
-            message = "closed the connection at once: it may expect TLS (ssl_context=...), or may not be a Kafka broker"
+            message = "closed the connection at once: it may expect TLS (ssl_context=...), or not be a port for clients"
             if has_tls:  # with TLS 1.3, a broker checks the client's certificate only after the handshake
                 message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}"
             raise ConnectError(ConnectError.TLS, self.address, message) from None
