@@ -214,7 +214,9 @@ GATEWAY_ACCEPTED = Metric(
 GATEWAY_BYTES = Metric(
     "walrus_gateway_bytes_total", Kind.COUNTER, "Bytes received from and sent to the gateway's clients.", ("direction",)
 )
-GATEWAY_BUFFERED = Metric("walrus_gateway_buffered_bytes", Kind.GAUGE, "Bytes of requests that the gateway holds.")
+GATEWAY_BUFFERED = Metric(
+    "walrus_gateway_buffered_bytes", Kind.GAUGE, "Bytes of requests and of long responses that the gateway holds."
+)
 GATEWAY_FORWARDED = Metric(
     "walrus_gateway_forwarded_total", Kind.COUNTER, "Requests that the gateway forwarded, by node id.", ("to",)
 )

@@ -2,5 +2,5 @@
 
 ``listener`` is the port, and says which requests are forwarded. ``context`` has the advertised address. ``produce``,
 ``fetch``, ``by_partition`` and ``by_name`` split requests among the nodes and merge the answers. ``upstreams`` knows
-which nodes can be reached, and a ``link`` is one connection to one of them.
+which nodes can be reached, and a ``link`` is one connection to one of them. Links wait for ``response_memory``.
 """

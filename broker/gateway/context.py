@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.gateway.link import NoAnswer, format_of, header
+from walrusmq.broker.gateway.link import NoAnswer, PendingResponse, format_of, header
 from walrusmq.broker.handlers.addresses import NodeAddress
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
@@ -20,6 +20,7 @@ from walrusmq.protocol.errors import LongMessage, TooManyElements
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.produce import Lanes
+    from walrusmq.broker.gateway.response_memory import Account
     from walrusmq.broker.gateway.upstreams import Links
 
 #: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
@@ -34,6 +35,7 @@ class GatewayContext(Context):
 
     links: Links
     lanes: Lanes
+    account: Account
     share_bytes: Callable[[], int]
     """How much memory one client may take now."""
 
@@ -64,9 +66,9 @@ class GatewayContext(Context):
         except LongMessage:
             await self.turns.run(form.request.encode_in_steps(request, parts))
             parts = [b"".join(parts)]
-        answer: asyncio.Future[memoryview | NoAnswer] = asyncio.get_running_loop().create_future()
-        self.links.to(node_id).send(parts, lambda outcome: None if answer.done() else answer.set_result(outcome))
-        frame = await answer
+        pending = PendingResponse(self.account)
+        self.links.to(node_id).send(parts, pending)
+        frame = await pending
         if isinstance(frame, NoAnswer):
             return frame
         try:

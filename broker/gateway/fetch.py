@@ -90,6 +90,7 @@ class _Fetch:
         has_one_leader = [len(share) for share in shares.values()] == [len(self._partitions)]
         is_done = has_one_leader and await self._wait(shares)
         while not is_done:
+            await self._drop_records()
             await scatter.ask(self._for_nodes(len(shares), 0), self._entries())
             if not shares or self._now_s() >= self._until_s or await run(self._is_enough()):
                 break
@@ -116,6 +117,14 @@ class _Fetch:
             isolation_level=self._request.isolation_level,
         )
 
+    async def _drop_records(self) -> None:
+        """Give back the memory of records that will be read again, so that a fetch holds none while it waits."""
+        account = self._context.account
+        if account.held_bytes:
+            async for data in self._context.turns.each(self._scatter.results.values()):
+                data.records = b""
+        account.release()
+
     def _is_enough(self) -> Steps[bool]:
         size = 0
         for data in self._scatter.results.values():
@@ -137,6 +146,7 @@ class _Fetch:
         if not reachable:
             await asyncio.sleep(min(wait_ms, ERROR_WAIT_MS) / 1000)
             return True
+        await self._drop_records()
         requests = {node_id: await run(scatter.request(request, shares[node_id])) for node_id in reachable}
         for node_id, response in (await self._first_answers(requests)).items():
             if await run(scatter.take(node_id, shares[node_id], response)) or node_id in scatter.unreachable:
@@ -158,17 +168,20 @@ class _Fetch:
     def _response(self) -> Steps[FetchResponse]:
         session = self._session
         told: list[Entry] = []
-        size = 0
+        size = dropped_bytes = 0
         for wanted in self._partitions:
             key = wanted.topic, wanted.index
             data = self._scatter.results[key]
             data.current_leader = _NO_HINT
             if size and size + len(data.records) > self._max_bytes:
+                dropped_bytes += len(data.records)
                 data.records = b""  # only the first batch may exceed the limit, not each node's first (KIP-74)
             size += len(data.records)
             if session is None or session.must_report(wanted, data, self._is_full):
                 told.append((key, data))
             yield
+        account = self._context.account
+        account.hold(max(0, account.held_bytes - dropped_bytes))
         topics = yield from by_topic(
             told, lambda key, each: FetchableTopicResponse(**_name_or_id(key), partitions=each)
         )

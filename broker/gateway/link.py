@@ -23,6 +23,7 @@ from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 if TYPE_CHECKING:
+    from walrusmq.broker.gateway.response_memory import Account
     from walrusmq.broker.gateway.upstreams import Upstream
 
 #: Smaller pieces of requests are joined, and sent in one system call. Larger ones aren't copied.
@@ -31,6 +32,10 @@ JOINED_BYTES = 1 << 16
 MAX_SENT_PER_TURN_BYTES = 1 << 21
 #: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
+#: Shorter responses never wait for memory.
+MAX_UNCOUNTED_BYTES = 1 << 15
+#: How much is read at a time while memory is short, since a link keeps it while it waits.
+SHORT_RECEIVE_BYTES = 1 << 12
 #: How many request headers are kept encoded.
 MAX_KEPT_HEADERS = 256
 
@@ -47,6 +52,18 @@ class NoAnswer(NamedTuple):
 
 Done = Callable[[memoryview | NoAnswer], None]
 """Receives the response frame without its size prefix, and may keep it."""
+
+
+class PendingResponse(asyncio.Future[memoryview | NoAnswer]):
+    """A `Done` for a response that may be long. It waits for its client's memory, and is skipped if it is cancelled."""
+
+    def __init__(self, account: Account) -> None:
+        super().__init__()
+        self.account = account
+
+    def __call__(self, outcome: memoryview | NoAnswer) -> None:
+        if not self.done():
+            self.set_result(outcome)
 
 
 class Format(NamedTuple):
@@ -90,6 +107,8 @@ class Link(asyncio.BufferedProtocol):
         #: A partly received response with its size prefix, and how many bytes have arrived.
         self._frame: memoryview | None = None
         self._have_bytes = 0
+        #: What is still to come of a response that nobody wants any more.
+        self._skipped_bytes = 0
 
     def open(self, address: HostPort) -> None:
         """Start connecting."""
@@ -196,17 +215,27 @@ class Link(asyncio.BufferedProtocol):
         return b"".join(small)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._upstream.receive_view if self._frame is None else self._frame[self._have_bytes :]
+        if self._frame is not None:
+            return self._frame[self._have_bytes :]
+        view = self._upstream.receive_view
+        if self._skipped_bytes:
+            return view[: self._skipped_bytes]
+        pending = self._pending()
+        return view[:SHORT_RECEIVE_BYTES] if pending is not None and pending.account.memory.is_short else view
 
     def buffer_updated(self, count: int) -> None:
         self._upstream.silent_checks = 0
-        if self._frame is None:
+        if self._skipped_bytes:
+            self._skipped_bytes -= count
+            if not self._skipped_bytes:
+                self.unanswered.popleft()
+        elif self._frame is None:
             self._take(memoryview(bytes(self._upstream.receive_view[:count])))
-            return
-        self._have_bytes += count
-        if self._have_bytes == len(self._frame):
-            frame, self._frame = self._frame, None
-            self._take(frame)
+        else:
+            self._have_bytes += count
+            if self._have_bytes == len(self._frame):
+                frame, self._frame = self._frame, None
+                self._take(frame)
 
     def _take(self, data: memoryview) -> None:
         """Deliver each whole answer, and give the rest a buffer of its own."""
@@ -215,14 +244,45 @@ class Link(asyncio.BufferedProtocol):
             if not self._is_confirmed and end > MAX_GREETING_BYTES:
                 self._fail("something else answers at its address")
             elif end > len(data):
-                self._frame = memoryview(mmap(-1, end, MAP_PRIVATE) if end > LARGEST_POOLED_BYTES else bytearray(end))
-                self._frame[: len(data)] = data
-                self._have_bytes = len(data)
+                self._await_rest(data, end)
             elif self._is_confirmed:
                 self.unanswered.popleft()(data[FRAME_SIZE_BYTES:end])
             else:
                 self._confirm(data[FRAME_SIZE_BYTES:end])
             data = data[end:]
+
+    def _pending(self) -> PendingResponse | None:
+        """Who gets the next response, unless that is the greeting or a response to Produce."""
+        done = self.unanswered[0] if self._is_confirmed and self.unanswered else None
+        return done if isinstance(done, PendingResponse) else None
+
+    def _await_rest(self, start: memoryview, size_bytes: int) -> None:
+        """Receive the rest of a frame, as soon as there is memory for it."""
+        pending = self._pending() if size_bytes > MAX_UNCOUNTED_BYTES else None
+        granted = None if pending is None or pending.done() else pending.account.take(size_bytes)
+        if pending is None or granted is None:
+            self._begin_frame(start, size_bytes, pending)
+            return
+        transport = self._transport
+        assert transport is not None
+
+        def resume(_: object) -> None:
+            if self.failure is None:
+                self._begin_frame(start, size_bytes, pending)
+                transport.resume_reading()
+
+        transport.pause_reading()
+        pending.add_done_callback(lambda _: granted.cancel())
+        granted.add_done_callback(resume)
+
+    def _begin_frame(self, start: memoryview, size_bytes: int, pending: PendingResponse | None) -> None:
+        if pending is not None and pending.done():
+            self._skipped_bytes = size_bytes - len(start)
+            return
+        is_large = size_bytes > LARGEST_POOLED_BYTES
+        self._frame = memoryview(mmap(-1, size_bytes, MAP_PRIVATE) if is_large else bytearray(size_bytes))
+        self._frame[: len(start)] = start
+        self._have_bytes = len(start)
 
     def _confirm(self, frame: memoryview) -> None:
         form = format_of(API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER
 from walrusmq.broker.gateway import by_name, by_partition
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.produce import Lanes, Verbatim, produce, produce_in_turns
+from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.runtime.tasks import SharedWork, end_task
@@ -52,13 +53,25 @@ FORWARDED: dict[str, Function] = {
 }
 
 
+async def _collect(forward: Function, request: Any, context: GatewayContext) -> Any:
+    """Forward a request, and count the nodes' responses as its client's memory."""
+    account = context.account
+    account.release()  # the previous response has been sent
+    account.is_collecting = True
+    try:
+        return await forward(request, context)
+    finally:
+        account.is_collecting = False
+
+
 def _route(module: str, api_key: int, version: int) -> Route:
     route = Route(module, api_key, version)
     forward = FORWARDED.get(API_BY_KEY[api_key].name)
-    if forward is not None:
-        route.function = forward
-        route.long_function = produce_in_turns if route.is_produce else forward
-        route.remember = Verbatim if route.is_produce else None
+    if route.is_produce:
+        route.function, route.long_function, route.remember = produce, produce_in_turns, Verbatim
+    elif forward is not None:
+        route.function = route.long_function = partial(_collect, forward)
+        route.remember = None
     if forward is fetch:
         route.encode_parts = partial(encode_in_slices, route.encode_parts)
     return route
@@ -72,7 +85,8 @@ class Gateway(Listener):
         self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
         self.upstreams = Upstreams(node, node_address)
         self._all_limits = limits
-        self._clients: dict[Connection, tuple[Links, Lanes]] = {}
+        self._clients: dict[Connection, tuple[Links, Lanes, Account]] = {}
+        self.response_memory = ResponseMemory(limits.buffered_bytes)
         self._watching: asyncio.Task[None] | None = None
         self._handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.turns, _route)
         max_frame_bytes = node.settings.socket_request_max_bytes
@@ -86,8 +100,9 @@ class Gateway(Listener):
     async def stop(self, grace_s: float) -> None:
         """Close every connection and link, after waiting up to ``grace_s`` for answers."""
         await super().stop(grace_s)
-        for links, _ in self._clients.values():
+        for links, _, _ in self._clients.values():
             links.close()
+        self.response_memory.stop()
         await self._handling.finish(0.0)
         await end_task(self._watching)
 
@@ -100,12 +115,14 @@ class Gateway(Listener):
             unanswered_bytes=min(limits.unanswered_bytes, self._share_bytes()),
             connections_for_files=None if files is None else max(1, files // 2 // files_per_client),
         )
+        self.response_memory.max_bytes = limits.buffered_bytes
         super().change_limits(shared)
 
     def opened(self, connection: Connection) -> None:
         """Admit a new client."""
         links = Links(self.upstreams)
-        self._clients[connection] = links, Lanes(links, self._node, self.memory)
+        account = Account(self.response_memory, connection)
+        self._clients[connection] = links, Lanes(links, self._node, self.memory), account
         self.change_limits(self._all_limits)
         super().opened(connection)
 
@@ -124,21 +141,30 @@ class Gateway(Listener):
             catalogue.GATEWAY_CONNECTIONS: len(self.connections),
             catalogue.GATEWAY_ACCEPTED: own.connections_opened,
             catalogue.GATEWAY_BYTES: {("received",): own.bytes_received, ("sent",): own.bytes_sent},
-            catalogue.GATEWAY_BUFFERED: self.memory.used_bytes,
+            catalogue.GATEWAY_BUFFERED: self.memory.used_bytes + self.response_memory.release_sent(),
             catalogue.GATEWAY_FORWARDED: {(str(each.node_id),): each.forwarded for each in nodes},
             catalogue.GATEWAY_FAILURES: {(str(each.node_id),): each.failures for each in nodes},
             catalogue.GATEWAY_RETRIES: self.upstreams.retries,
         }
 
     def _forget(self, connection: Connection) -> None:
-        self._clients.pop(connection)[0].close()
+        links, _, account = self._clients.pop(connection)
+        links.close()
+        account.release()
         self.change_limits(self._all_limits)
 
     def _share_bytes(self) -> int:
         return self._all_limits.buffered_bytes // (len(self._clients) + 1)
 
     def _context(self, connection: Connection, api_version: int, client_id: str | None) -> GatewayContext:
-        links, lanes = self._clients[connection]
+        links, lanes, account = self._clients[connection]
         return GatewayContext(
-            self._node, connection, api_version, client_id, links=links, lanes=lanes, share_bytes=self._share_bytes
+            self._node,
+            connection,
+            api_version,
+            client_id,
+            links=links,
+            lanes=lanes,
+            account=account,
+            share_bytes=self._share_bytes,
         )

@@ -1,0 +1,133 @@
+"""Memory for the nodes' responses, from their first byte until the client has read what was made of them.
+
+A fetch asks for no more than its share, but each node sends at least one whole batch, and other responses have no
+limit. So a link waits here before it takes in a long response. Meanwhile the response stays with its node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.server.listener import SHORT_MEMORY_PATIENCE_S
+
+if TYPE_CHECKING:
+    from walrusmq.broker.server.connection import Connection
+
+#: While links wait, this is how often we look for responses that clients have read.
+CHECK_S = 0.005
+#: No request may exceed the limit while unread responses take more than this share of it.
+UNREAD_SHARE = 0.5
+
+
+class Account:
+    """What one client holds. The gateway forwards one of its requests at a time, apart from Produce."""
+
+    def __init__(self, memory: ResponseMemory, connection: Connection) -> None:
+        self.memory = memory
+        self.connection = connection
+        self.held_bytes = 0
+        self.is_collecting = False
+        """Whether its request still waits for nodes."""
+        self.waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self._unsent_bytes = 0
+        self._unsent_at_s = float("-inf")
+
+    def take(self, size_bytes: int) -> asyncio.Future[None] | None:
+        """Take memory. If that has to wait, returns a future: cancel it to give up."""
+        memory = self.memory
+        memory.accounts[self] = None
+        if not memory.is_short and memory.used_bytes + size_bytes <= memory.max_bytes:
+            self.hold(self.held_bytes + size_bytes)
+            return None
+        granted = asyncio.get_running_loop().create_future()
+        self.waiting.append((size_bytes, granted))
+        memory.check_after(0)
+        return granted
+
+    def hold(self, size_bytes: int) -> None:
+        """Say how much the client holds from now on."""
+        self.memory.used_bytes += size_bytes - self.held_bytes
+        self.held_bytes = size_bytes
+
+    def release(self) -> None:
+        """Give everything back."""
+        self.hold(0)
+        self.memory.accounts.pop(self, None)
+        self._unsent_bytes, self._unsent_at_s = 0, float("-inf")
+        while self.waiting:
+            self.waiting.popleft()[1].cancel()
+
+    @property
+    def is_done(self) -> bool:
+        """Whether its response has left this process."""
+        outgoing = self.connection.outgoing
+        is_unsent = (outgoing.is_exclusive or outgoing.is_sending) and not self.connection.is_closing
+        return not (self.is_collecting or is_unsent)
+
+    def has_stalled(self, now_s: float) -> bool:
+        """Whether the client has read nothing of its response for too long."""
+        if not self.connection.outgoing.is_paused or now_s - self._unsent_at_s < SHORT_MEMORY_PATIENCE_S:
+            return False
+        before, self._unsent_bytes = self._unsent_bytes, self.connection.outgoing.unsent_bytes
+        self._unsent_at_s = now_s
+        return self._unsent_bytes == before
+
+
+class ResponseMemory:
+    """Shared by all clients of a gateway. Requests get memory in the order in which they first needed some."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self.max_bytes = max_bytes
+        self.used_bytes = 0
+        """It includes responses that were sent since the last `release_sent`."""
+        self.accounts: dict[Account, None] = {}
+        self.is_short = False
+        """Whether links are waiting."""
+        self._timer: asyncio.TimerHandle | None = None
+
+    def release_sent(self) -> int:
+        """Release the memory of responses that have been sent. Returns how much is still in use."""
+        for account in [each for each in self.accounts if each.is_done]:
+            account.release()
+        return self.used_bytes
+
+    def check_after(self, delay_s: float) -> None:
+        """Serve the waiting links soon."""
+        if not self.is_short:
+            self.is_short = True
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self._check)
+
+    def stop(self) -> None:
+        """Serve no more links."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _check(self) -> None:
+        self.is_short = False
+        self.release_sent()
+        unread = [each for each in self.accounts if not each.is_collecting]
+        # Requests that hold a part of what they need could all wait for each other, so the oldest may exceed the limit.
+        is_read_enough = sum(each.held_bytes for each in unread) <= self.max_bytes * UNREAD_SHARE
+        collecting = (each for each in self.accounts if each.is_collecting)
+        if all(self._grant(each, may_exceed=is_read_enough and not place) for place, each in enumerate(collecting)):
+            return
+        self.check_after(CHECK_S)
+        if not is_read_enough:
+            now_s = asyncio.get_running_loop().time()
+            for account in unread:
+                if account.has_stalled(now_s):
+                    account.connection.cut_off(f"max.buffered.bytes ({self.max_bytes}) is used up and it isn't reading")
+
+    def _grant(self, account: Account, *, may_exceed: bool) -> bool:
+        """Give an account what it waits for. False if there isn't enough."""
+        while account.waiting:
+            size_bytes, granted = account.waiting[0]
+            if not granted.cancelled():
+                if self.used_bytes + size_bytes > self.max_bytes and not may_exceed:
+                    return False
+                account.hold(account.held_bytes + size_bytes)
+                granted.set_result(None)
+            account.waiting.popleft()
+        return True
