@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
-from typing import Any
+from contextlib import contextmanager, suppress
+from typing import Any, Self
 
 from walrusmq import __version__
 from walrusmq.client import Delivery, Record
 from walrusmq.client.records import encode_headers
+from walrusmq.client.tracing import Acceptance
 from walrusmq.protocol.records.batch import Headers
 
 try:
@@ -20,6 +22,8 @@ except ModuleNotFoundError as error:
 MAX_LINKS = 128
 """The limit on links in a batch's span. By default, the SDK drops any beyond it."""
 
+Attributes = dict[str, str | int | bool]
+
 
 class Tracing:
     """Pass this as ``tracer`` to a producer or a consumer. The trace context travels in the records' headers.
@@ -29,21 +33,41 @@ class Tracing:
 
     def __init__(self, tracer_provider: trace.TracerProvider | None = None) -> None:
         self._tracer = trace.get_tracer("walrusmq", __version__, tracer_provider)
+        self._client: Attributes = {}
+
+    def for_client(self, client_id: str, host: str, port: int) -> Self:
+        """A copy whose spans name a client and its first bootstrap address. Clients call this."""
+        bound = copy.copy(self)
+        bound._client = {"messaging.client.id": client_id, "server.address": host, "server.port": port}
+        return bound
 
     def send(self, topic: str, headers: Headers, accept: Callable[[Headers], Delivery]) -> Delivery:
         """Make a ``send`` span, which lasts until the record is stored or has failed. Producers call this."""
-        span = self._tracer.start_span(f"send {topic}", kind=trace.SpanKind.PRODUCER, attributes=_about("send", topic))
+        attributes = self._about("send", topic)
+        if isinstance(accept, Acceptance):
+            attributes |= _content(accept.key, accept.value)
+        span = self._tracer.start_span(f"send {topic}", kind=trace.SpanKind.PRODUCER, attributes=attributes)
         carrier: dict[str, str] = {}
-        propagate.inject(carrier, trace.set_span_in_context(span))
-        delivery = accept((*(each for each in headers if each[0] not in carrier), *encode_headers(carrier)))
+        try:
+            propagate.inject(carrier, trace.set_span_in_context(span))
+            delivery = accept((*(each for each in headers if each[0] not in carrier), *encode_headers(carrier)))
+        except Exception as error:
+            _mark_failed(span, error)
+            span.end()
+            raise
         delivery.add_done_callback(lambda _: _finish(span, delivery))
         return delivery
 
     def receive(self, records: Sequence[Record[Any, Any]], group: str | None) -> None:
         """Make a ``receive`` span with links to the spans that sent these records. Consumers call this."""
-        senders = [trace.get_current_span(_context_of(each)).get_span_context() for each in records[:MAX_LINKS]]
-        attributes = _about_record("receive", records[0], group) | {"messaging.batch.message_count": len(records)}
-        links = [trace.Link(each) for each in senders if each.is_valid]
+        first = records[0]
+        attributes = self._about("receive", first.topic, group)
+        if len(records) == 1:
+            attributes |= _about_record(first)
+        else:
+            attributes |= _place(first.partition, -1) | {"messaging.batch.message_count": len(records)}
+        senders = [(trace.get_current_span(_context_of(each)).get_span_context(), each) for each in records[:MAX_LINKS]]
+        links = [trace.Link(sender, _about_record(record)) for sender, record in senders if sender.is_valid]
         name = f"receive {records[0].topic}"
         self._tracer.start_span(name, kind=trace.SpanKind.CLIENT, attributes=attributes, links=links).end()
 
@@ -53,33 +77,52 @@ class Tracing:
 
         ``Consumer.process`` puts one around each call of its handler.
         """
-        name, attributes = f"process {record.topic}", _about_record("process", record, group)
+        name, attributes = f"process {record.topic}", self._about("process", record.topic, group) | _about_record(record)
         token = context.attach(_context_of(record))  # brings the sender's baggage, too
         try:
             with self._tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER, attributes=attributes) as span:
-                yield span
+                try:
+                    yield span
+                except Exception as error:
+                    _mark_failed(span, error)
+                    raise
         finally:
             context.detach(token)
 
-
-def _about(operation: str, topic: str) -> dict[str, str | int]:
-    return {
-        "messaging.system": "kafka",
-        "messaging.operation.name": operation,
-        "messaging.operation.type": operation,
-        "messaging.destination.name": topic,
-    }
-
-
-def _place(partition: int, offset: int) -> dict[str, str | int]:
-    return {"messaging.destination.partition.id": str(partition), "messaging.kafka.offset": offset}
+    def _about(self, operation: str, topic: str, group: str | None = None) -> Attributes:
+        attributes = self._client | {
+            "messaging.system": "kafka",
+            "messaging.operation.name": operation,
+            "messaging.operation.type": operation,
+            "messaging.destination.name": topic,
+        }
+        if group is not None:
+            attributes["messaging.consumer.group.name"] = group
+        return attributes
 
 
-def _about_record(operation: str, record: Record[Any, Any], group: str | None) -> dict[str, str | int]:
-    attributes = _about(operation, record.topic) | _place(record.partition, record.offset)
-    if group is not None:
-        attributes["messaging.consumer.group.name"] = group
+def _place(partition: int, offset: int) -> Attributes:
+    attributes: Attributes = {"messaging.destination.partition.id": str(partition)}
+    if offset >= 0:
+        attributes["messaging.kafka.offset"] = offset
     return attributes
+
+
+def _content(key: object, value: object) -> Attributes:
+    attributes: Attributes = {"messaging.kafka.message.tombstone": True} if value is None else {}
+    if isinstance(key, str | bytes):
+        with suppress(UnicodeDecodeError):  # the conventions leave out a key that has no text form
+            attributes["messaging.kafka.message.key"] = key if isinstance(key, str) else key.decode()
+    return attributes
+
+
+def _about_record(record: Record[Any, Any]) -> Attributes:
+    return _place(record.partition, record.offset) | _content(record.key, record.value)
+
+
+def _mark_failed(span: trace.Span, error: BaseException) -> None:
+    span.set_attribute("error.type", type(error).__name__)
+    span.set_status(trace.StatusCode.ERROR, str(error))
 
 
 def _context_of(record: Record[Any, Any]) -> context.Context:
@@ -92,6 +135,5 @@ def _finish(span: trace.Span, delivery: Delivery) -> None:
         sent = delivery.result()
         span.set_attributes(_place(sent.partition, sent.offset))
     else:
-        span.set_attribute("error.type", type(error).__name__)
-        span.set_status(trace.StatusCode.ERROR, str(error))
+        _mark_failed(span, error)
     span.end()

@@ -6,27 +6,29 @@ while the broker is busy.
 
 from __future__ import annotations
 
+import logging
 import random
-from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
 
-from walrusmq.client.batch import CLOSED, Batch, Delivery, PartitionQueue
-from walrusmq.client.encoding import NO_HEADERS
+from walrusmq.client.batch import ANONYMOUS, CLOSED, Batch, Delivery, Identity, Losses, PartitionQueue
+from walrusmq.client.encoding import NO_HEADERS, Fields, one_by_one, size_of
+from walrusmq.client.errors import ClientError
+from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.partitioner import partition_for
 
 MAX_SEQUENCE = 2**31 - 1
 """Sequence numbers wrap to 0 after this."""
-MAX_FAILURES = 1000
-"""Failed batches that are remembered until the next flush."""
+STALL_S = 1.0
+"""A partition has stalled if one of its batches has waited this long."""
 
-Fields = tuple[int, bytes | None, bytes | None, bytes]
-"""One record's timestamp in ms, key, value and packed headers."""
+log = logging.getLogger("walrusmq.client")
 
 
 class TopicQueue:
     """The queues of a topic's partitions. Records wait here until the partition count is known."""
 
-    __slots__ = ("name", "partitions", "sticky", "unplaced", "waiting")
+    __slots__ = ("name", "partitions", "problem", "sticky", "used_at", "waiting")
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -34,15 +36,15 @@ class TopicQueue:
         self.sticky: Batch | None = None
         """The batch that takes keyless records until it is sent (KIP-480)."""
         self.waiting: Batch | None = None
-        """A placeholder batch for the deliveries of unplaced records."""
-        self.unplaced: list[tuple[Delivery, Fields, int | None, int]] = []
+        """The records that have no partition yet."""
+        self.used_at = 0.0
+        self.problem: ClientError | None = None
+        """Why the last metadata response didn't let all records go on."""
 
-    def another_queue(self) -> PartitionQueue:
-        """Choose a queue at random, preferring an idle one."""
-        if len(self.partitions) == 1:
-            return self.partitions[0]
-        choices = random.sample(self.partitions, 2)
-        return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
+    def batches(self) -> list[Batch]:
+        """All batches that aren't done."""
+        found = [batch for queue in self.partitions for batch in (queue.in_flight, *queue.batches)]
+        return [batch for batch in (*found, self.waiting) if batch is not None]
 
 
 class Run:
@@ -74,31 +76,31 @@ class Run:
 
 
 class Accumulator:
-    """All records that a producer holds.
+    """All records that a producer holds."""
 
-    ``wake`` is called for each new batch, and told whether a full one is waiting.
-    """
-
-    def __init__(
-        self, batch_bytes: int, timeout_s: float, now: Callable[[], float], wake: Callable[[bool], None]
-    ) -> None:
+    def __init__(self, batch_bytes: int, timeout_s: float, now: Callable[[], float], *, is_idempotent: bool) -> None:
+        self.wake: Callable[[bool], None] = lambda _: None
+        """Called for each new batch, and told whether a full one is waiting. The sender sets it."""
+        self.is_available: Callable[[PartitionQueue], bool] = lambda _: True
+        """Whether a partition can take records now. The sender sets it."""
+        self.identity: Identity | None = None if is_idempotent else ANONYMOUS
+        """The identity for queues that begin a sequence. None while a new one is needed."""
+        self.losses = Losses()
         self.allowance_bytes = 0
         """Counts down with each record. While it is positive, the producer needn't check anything else."""
         self.run: Run | None = None
         self._reserved_bytes = 0
         """The buffered bytes plus the allowance."""
-        self._failed: deque[Batch] = deque()
-        self._unfinished: set[Batch] = set()
+        self._unfinished: dict[Batch, None] = {}
         self.ready: OrderedDict[PartitionQueue, None] = OrderedDict()
         """Queues with something to send and nothing in flight, the longest waiting first."""
-        self.unplaced: dict[str, float] = {}
-        """Topics with records that wait until their partitions are known, and since when."""
-        self._topics: dict[str, TopicQueue] = {}
+        self.unplaced: dict[str, Batch] = {}
+        """The records that wait until their topic's partitions are known."""
+        self.topics: dict[str, TopicQueue] = {}
         self._batch_bytes = batch_bytes
         self.timeout_s = timeout_s
         """How long a record may wait."""
         self._now = now
-        self._wake = wake
 
     @property
     def size_bytes(self) -> int:
@@ -106,12 +108,35 @@ class Accumulator:
         in_run_bytes = 0 if self.run is None else self.run.granted_bytes - self.run.room_bytes
         return self._reserved_bytes - self.allowance_bytes + in_run_bytes
 
+    @property
+    def count(self) -> int:
+        """The number of pending records."""
+        run = self.run
+        return sum(batch.count for batch in list(self._unfinished)) + (0 if run is None else len(run.values))
+
     def holds_records_from(self, time: float) -> bool:
         """Whether a record accepted by this time may still be pending."""
         deadline = time + self.timeout_s
-        return any(batch.deadline <= deadline for batch in self._unfinished) or any(
-            since <= time for since in self.unplaced.values()
-        )
+        return any(batch.deadline <= deadline for batch in self._unfinished)
+
+    def is_held_up_by_others(self, topic: str, partition: int | None, key: bytes | None) -> bool:
+        """Whether some partition has stalled, while the one for this record hasn't."""
+        since = self._now() - STALL_S
+        if not self.holds_records_from(since):
+            return False
+        queues = self.topics.get(topic)
+        if queues is None:
+            return True
+        if queues.waiting is not None or (partition or 0) >= len(queues.partitions):
+            return False
+        if partition is None and key is not None:
+            partition = partition_for(key, len(queues.partitions))
+        return any(map(self._is_moving, queues.partitions if partition is None else [queues.partitions[partition]]))
+
+    def _is_moving(self, queue: PartitionQueue) -> bool:
+        oldest = queue.in_flight or (queue.batches[0] if queue.batches else None)
+        has_stalled = oldest is not None and oldest.deadline - self.timeout_s <= self._now() - STALL_S
+        return not has_stalled and self.is_available(queue)
 
     def allow(self, size_bytes: int) -> None:
         """Set the allowance."""
@@ -124,17 +149,20 @@ class Accumulator:
         if self.run is not None:
             self._end_run()
         try:
-            queues = self._topics[topic]
+            queues = self.topics[topic]
         except KeyError:
             if not isinstance(topic, str):
                 raise TypeError(f"a topic name must be a string, not {type(topic).__name__}") from None
-            queues = self._topics[topic] = TopicQueue(topic)
+            queues = self.topics[topic] = TopicQueue(topic)
         self.allowance_bytes -= size_bytes
         batch = queues.sticky if partition is None and record[1] is None else None
         if batch is None or (grown_bytes := batch.size_bytes + size_bytes) > batch.limit_bytes:
             if queues.waiting is not None or (partition or 0) >= len(queues.partitions):
-                return self._keep_unplaced(queues, partition, record, size_bytes)
-            batch = self._find_batch(queues, partition, record[1], size_bytes)
+                batch = queues.waiting or self._begin_waiting(queues)
+            else:
+                batch = self._find_batch(queues, partition, record[1], size_bytes)
+            if partition is not None:
+                batch.chosen[batch.count] = partition
             grown_bytes = batch.size_bytes + size_bytes
         batch.size_bytes = grown_bytes
         delivery = Delivery()
@@ -165,66 +193,122 @@ class Accumulator:
             queue = queues.partitions[partition_for(key, len(queues.partitions))]
         else:
             if queues.sticky is not None and queues.sticky.limit_bytes != CLOSED:
-                self._wake(True)
-            queue = queues.another_queue()
+                self.wake(True)
+            queue = self._another_queue(queues.partitions)
         batch = queue.batches[-1] if queue.batches else None
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
-            self._wake(batch is not None)
+            self.wake(batch is not None)
             if batch is not None:
                 batch.limit_bytes = CLOSED  # if it is the sticky one, a smaller record could overtake this one
-            batch = Batch(queue, self._now() + self.timeout_s, max(self._batch_bytes, size_bytes))
+            batch = self._begin_batch(queues, queue, max(self._batch_bytes, size_bytes))
             queue.batches.append(batch)
-            self._unfinished.add(batch)
             if queue.in_flight is None:
                 self.ready[queue] = None
         if key is None and partition is None:
             queues.sticky = batch
         return batch
 
-    def _keep_unplaced(self, queues: TopicQueue, partition: int | None, record: Fields, size_bytes: int) -> Delivery:
-        if queues.waiting is None:
-            queues.waiting = Batch(PartitionQueue(queues.name, -1), self._now() + self.timeout_s, CLOSED)
-            queues.sticky = None  # later records must not overtake this one
-            self.unplaced[queues.name] = self._now()
-            self._wake(True)
-        delivery = Delivery()
-        delivery.batch, delivery.index = queues.waiting, 0
-        queues.unplaced.append((delivery, record, partition, size_bytes))
-        return delivery
+    def _another_queue(self, partitions: list[PartitionQueue]) -> PartitionQueue:
+        """Choose a queue at random among those that can take records, preferring an idle one."""
+        if len(partitions) == 1:
+            return partitions[0]
+        choices = random.sample(partitions, 2)
+        if not all(map(self._is_moving, choices)):
+            better = list(filter(self._is_moving, partitions)) or list(filter(self.is_available, partitions))
+            choices = random.sample(better, min(2, len(better))) or choices
+        return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
 
-    def place(self, topic: str, partitions: int) -> None:
-        """Set a topic's partition count, and place the records that were waiting for it."""
-        self.grow(topic, partitions)
-        queues = self._topics[topic]
-        unplaced, waiting = self._take_unplaced(queues)
-        for delivery, record, wanted, size_bytes in unplaced:
-            if wanted is None or wanted < partitions:
-                placed = self.add(topic, wanted, record, size_bytes)
-                delivery.batch, delivery.index = placed.batch, placed.index
-                placed.batch.deadline = min(placed.batch.deadline, waiting.deadline)
+    def _begin_batch(self, queues: TopicQueue, queue: PartitionQueue, limit_bytes: int) -> Batch:
+        queues.used_at = self._now()
+        batch = Batch(queue, queues.used_at + self.timeout_s, limit_bytes)
+        self._unfinished[batch] = None
+        return batch
+
+    def _begin_waiting(self, queues: TopicQueue) -> Batch:
+        batch = self._begin_batch(queues, PartitionQueue(queues.name, -1), CLOSED)
+        queues.waiting = self.unplaced[queues.name] = batch
+        queues.sticky = None  # later records must not overtake this one
+        self.wake(True)
+        return batch
+
+    def seal(self, batch: Batch) -> None:
+        """Let a batch take no more records."""
+        self._end_run()
+        batch.limit_bytes = CLOSED
+
+    def place(self, topic: str, topic_id: bytes, count: int) -> bool:
+        """Learn a topic's id and partition count, and place the records that were waiting for them.
+
+        If it is a new topic with an old name, all records are placed anew. That can't be done while some are in flight,
+        because later ones would overtake them: then the result is False.
+        """
+        self._end_run()
+        queues, batches = self.topics[topic], []
+        known = queues.partitions
+        if known and (known[0].topic_id != topic_id or (topic_id == NO_TOPIC_ID and count < len(known))):
+            if any(queue.in_flight for queue in known):
+                return False
+            batches = [batch for queue in known for batch in self._begin_anew(queue, topic_id, count)]
+            del known[count:]
+            queues.sticky = None
+        known += [PartitionQueue(topic, number, topic_id) for number in range(len(known), count)]
+        if queues.waiting is not None:
+            batches.append(self.unplaced.pop(topic))
+            queues.waiting = None
+        for batch in batches:
+            self._place_records(batch, count)
+        return True
+
+    def _begin_anew(self, queue: PartitionQueue, topic_id: bytes, count: int) -> list[Batch]:
+        """Give a queue to a new topic, and take out its batches.
+
+        Requests name topics, so a batch that was sent may be in the new topic already. It stays as it is, so that the
+        broker recognizes the duplicate.
+        """
+        batches = list(queue.batches)
+        queue.batches.clear()
+        queue.topic_id, queue.end_offset = topic_id, 0
+        first = batches[0] if batches and queue.partition < count else None
+        if first is not None and first.packed is not None and (first.may_be_stored or not first.found_no_topic):
+            queue.batches.append(batches.pop(0))
+        else:
+            self.ready.pop(queue, None)
+            self.reset_sequences(queue)
+        return batches
+
+    def _place_records(self, batch: Batch, count: int) -> None:
+        topic, moved = batch.queue.topic, []
+        refused: dict[int, Batch] = {}
+        for index, record in enumerate(one_by_one(batch.records)):
+            wanted = batch.chosen.get(index)
+            if wanted is None or wanted < count:
+                delivery = self.add(topic, wanted, record, size_of(record))
+                delivery.batch.deadline = min(delivery.batch.deadline, batch.deadline)
             else:
-                delivery.batch = Batch(waiting.queue, 0, CLOSED)
-                self._give_up(
-                    delivery.batch, IndexError(f"{topic} has no partition {wanted}, only {partitions} in all")
-                )
-        waiting.finish()
+                delivery = Delivery()
+                delivery.batch = refused.setdefault(wanted, Batch(batch.queue, 0, CLOSED))
+                delivery.index = delivery.batch.count
+                delivery.batch.count += 1
+            moved.append(delivery)
+        for wanted, part in refused.items():
+            self._give_up(part, IndexError(f"{topic} has no partition {wanted}, only {count} in all"))
+        self._release(batch)
+        batch.moved = moved
+        batch.finish()
 
-    def grow(self, topic: str, partitions: int) -> None:
-        """Start using a topic's new partitions."""
-        known = self._topics[topic].partitions
-        known += [PartitionQueue(topic, number) for number in range(len(known), partitions)]
+    def forget_idle(self, since: float) -> list[str]:
+        """Forget the topics that have had no records since this time. Returns their names."""
+        idle = [name for name, queues in self.topics.items() if queues.used_at < since and not queues.batches()]
+        for name in idle:
+            for queue in self.topics.pop(name).partitions:
+                self.reset_sequences(queue)
+        return idle
 
-    def topics(self) -> list[str]:
-        """The topics that records have been sent to."""
-        return list(self._topics)
-
-    def _take_unplaced(self, queues: TopicQueue) -> tuple[list[tuple[Delivery, Fields, int | None, int]], Batch]:
-        del self.unplaced[queues.name]
-        unplaced, waiting = queues.unplaced, queues.waiting
-        assert waiting is not None
-        queues.unplaced, queues.waiting = [], None
-        self._reserved_bytes -= sum(size_bytes for _, _, _, size_bytes in unplaced)
-        return unplaced, waiting
+    def reset_sequences(self, queue: PartitionQueue) -> None:
+        """Restart at sequence 0 with a new identity. The broker would treat a reused number as a duplicate."""
+        if queue.identity is self.identity and self.identity is not ANONYMOUS:
+            self.identity = None
+        queue.identity = None
 
     def take(self, queue: PartitionQueue) -> Batch:
         """Take the next batch of a ready queue, to send it."""
@@ -242,55 +326,77 @@ class Accumulator:
         queue.batches.appendleft(batch)
         self.ready[queue] = None
 
-    def split(self, batch: Batch) -> None:
-        """Split a batch that the broker rejected as too large."""
-        rest = batch.split_off()
-        self._unfinished.add(rest)
-        batch.queue.batches.appendleft(rest)
-        self.put_back(batch)
+    def split(self, batch: Batch, culprits: Mapping[int, ClientError]) -> None:
+        """Fail the culprits in a refused batch, by index, and requeue the rest in two halves: there may be more."""
+        queue = batch.queue
+        others = [index for index in range(batch.count) if index not in culprits]
+        halves = [half for half in (others[: len(others) // 2], others[len(others) // 2 :]) if half]
+        parts = batch.split([*halves, *([index] for index in culprits)])
+        for part in reversed(parts[: len(halves)]):
+            self._unfinished[part] = None
+            self._reserved_bytes += part.size_bytes
+            queue.batches.appendleft(part)
+        self._finish(batch)
+        for part, error in zip(parts[len(halves) :], culprits.values(), strict=True):
+            part.finish(error)
+            self.losses.add(part)
+        if culprits:
+            log.error("%d records for %s weren't delivered: %s", len(culprits), queue, next(iter(culprits.values())))
 
     def succeed(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
         """The broker has stored a batch."""
         queue = batch.queue
         queue.sequence = (queue.sequence + batch.count) & MAX_SEQUENCE
+        if base_offset >= 0:
+            queue.end_offset = base_offset + batch.count
         self._finish(batch)
         batch.succeed(base_offset, log_append_time)
 
     def fail(self, batch: Batch, error: Exception) -> None:
-        """A batch wasn't stored."""
+        """Give up on a batch that has been taken. If an attempt may have stored it, its sequence numbers are spent."""
+        if batch.attempts or batch.may_be_stored:
+            self.reset_sequences(batch.queue)
         self._finish(batch)
         self._give_up(batch, error)
 
     def fail_unplaced(self, topic: str, error: BaseException) -> None:
         """Fail the records of a topic whose partitions can't be determined."""
-        _, waiting = self._take_unplaced(self._topics[topic])
-        self._give_up(waiting, error)
+        self._end_run()
+        batch, queues = self.unplaced.pop(topic), self.topics[topic]
+        queues.waiting = None
+        if not queues.partitions:
+            del self.topics[topic]
+        self._release(batch)
+        self._give_up(batch, error)
 
     def fail_all(self, error: BaseException) -> None:
         """Fail everything that is left."""
         self._end_run()
-        for topic in list(self.unplaced):
-            self.fail_unplaced(topic, error)
-        while self._unfinished:
-            self._unfinished.pop().finish(error)
-        self.ready.clear()
+        if count := self.count:
+            log.error("%d records weren't delivered: %s", count, error)
+        for batch in self._unfinished:
+            batch.finish(error)
+            self.losses.add(batch)
+        for each in (self._unfinished, self.ready, self.unplaced, self.topics):
+            each.clear()
         self._reserved_bytes = self.allowance_bytes = 0
 
     def take_unreported(self) -> BaseException | None:
         """The first failure since the last call that the user hasn't looked at."""
-        failed, self._failed = self._failed, deque()
-        return next((batch.error for batch in failed if not batch.is_reported), None)
+        losses, self.losses = self.losses, Losses()
+        return losses.first_error()
 
     def _give_up(self, batch: Batch, error: BaseException) -> None:
+        log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
         batch.finish(error)
-        while self._failed and self._failed[0].is_reported:
-            self._failed.popleft()
-        if len(self._failed) < MAX_FAILURES:
-            self._failed.append(batch)
+        self.losses.add(batch)
+
+    def _release(self, batch: Batch) -> None:
+        del self._unfinished[batch]
+        self._reserved_bytes -= batch.size_bytes
 
     def _finish(self, batch: Batch) -> None:
-        self._unfinished.remove(batch)
-        self._reserved_bytes -= batch.size_bytes
+        self._release(batch)
         queue = batch.queue
         queue.in_flight = None
         if queue.batches:

@@ -38,10 +38,11 @@ class BackgroundJobs:
 
     def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
         """Start a job, unless it is already running."""
-        if job not in self._tasks:
+        if job not in self._tasks or self._tasks[job].done():  # one that is cancelled before it starts stays listed
             self._tasks[job] = asyncio.create_task(self._do(job, work))
 
     async def _do(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
+        task = asyncio.current_task()
         try:
             await work()
             if self.problems.pop(job, None):
@@ -59,8 +60,14 @@ class BackgroundJobs:
             self._fail(error)
             return
         finally:
-            del self._tasks[job]
+            if self._tasks.get(job) is task:
+                del self._tasks[job]
         self._then()
+
+    def abandon(self, job: int) -> None:
+        """Stop one job, so that it can be started again at once."""
+        if (task := self._tasks.pop(job, None)) is not None:
+            task.cancel()
 
     def cancel(self) -> None:
         """Stop all jobs."""

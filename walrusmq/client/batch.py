@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import Any, NamedTuple
 
-from walrusmq.client.encoding import FIELDS, Unsent, encode_batch, timestamps_of, without_runs
-from walrusmq.client.errors import ClientError
+from walrusmq.client.encoding import Fields, Unsent, encode_batch, one_by_one, size_of, timestamps_of
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec
 
 CLOSED = -1
+MAX_FAILURES = 1000
+"""How many failed batches are remembered until the next flush. The records of further ones are only counted."""
 
 
 class RecordMetadata(NamedTuple):
@@ -68,7 +71,8 @@ class Delivery:
         """The record's error, or None if it was stored. Raises InvalidStateError if it is still pending."""
         if not self.done():
             raise asyncio.InvalidStateError("the record is still pending: await the delivery")
-        self.batch.is_reported = True
+        if self.batch.losses is not None:
+            self.batch.losses.see(self.batch, self.index)
         return self.batch.error
 
     def add_done_callback(self, callback: Callable[[Delivery], object]) -> None:
@@ -83,11 +87,42 @@ class Delivery:
             self.batch.watchers.append(lambda: self._when_done(call))  # the record may move to another batch
 
     def _find_batch(self) -> Batch:
-        """The batch that has the record now. It may have been split."""
-        while self.batch.rest is not None and self.index >= self.batch.rest_from:
-            self.index -= self.batch.rest_from
-            self.batch = self.batch.rest
+        """The batch that has the record now."""
+        while self.batch.moved is not None:
+            successor = self.batch.moved[self.index]
+            self.batch, self.index = successor.batch, successor.index
         return self.batch
+
+
+class Losses:
+    """The failed records whose deliveries nobody has looked at."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._batches: dict[Batch, None] = {}
+        self._last_error: BaseException | None = None
+
+    def add(self, batch: Batch) -> None:
+        """Count the records of a failed batch."""
+        batch.losses, batch.seen = self, set()
+        self.count += batch.count
+        if len(self._batches) < MAX_FAILURES:
+            self._batches[batch] = None
+        else:
+            self._last_error = batch.error
+
+    def see(self, batch: Batch, index: int) -> None:
+        """The user has looked at one record's error. That says nothing about the rest of its batch."""
+        if index not in batch.seen:
+            batch.seen.add(index)
+            self.count -= 1
+            if len(batch.seen) == batch.count:
+                self._batches.pop(batch, None)
+
+    def first_error(self) -> BaseException | None:
+        """The error of the first such record, if there is one."""
+        batches = list(self._batches)  # the users of a blocking producer call `see` from other threads
+        return batches[0].error if batches else self._last_error if self.count else None
 
 
 class Identity(NamedTuple):
@@ -103,10 +138,13 @@ ANONYMOUS = Identity(-1, -1)
 class PartitionQueue:
     """The batches of one partition, in order. The last one may still grow."""
 
-    __slots__ = ("batches", "identity", "in_flight", "partition", "sequence", "topic")
+    __slots__ = ("batches", "end_offset", "identity", "in_flight", "partition", "sequence", "topic", "topic_id")
 
-    def __init__(self, topic: str, partition: int) -> None:
+    def __init__(self, topic: str, partition: int, topic_id: bytes = b"") -> None:
         self.topic = topic
+        self.topic_id = topic_id
+        self.end_offset = 0
+        """The offset after the last record that this producer stored here."""
         self.partition = partition
         self.batches: deque[Batch] = deque()
         self.in_flight: Batch | None = None
@@ -115,39 +153,44 @@ class PartitionQueue:
         """The next record's sequence number. The broker uses it to detect gaps and duplicates."""
 
     def __repr__(self) -> str:
-        return f"{self.topic}-{self.partition}"
+        return f"{self.topic}-{self.partition}" if self.partition >= 0 else repr(self.topic)
 
 
 class Batch:
-    """Records for one partition."""
+    """Records for one partition, or for partition -1 while they wait until their topic's partitions are known."""
 
     __slots__ = (
         "attempts",
         "base_offset",
+        "chosen",
         "count",
         "deadline",
         "error",
         "is_done",
-        "is_reported",
         "limit_bytes",
+        "losses",
         "may_be_stored",
+        "may_create",
+        "moved",
         "packed",
         "problem",
         "queue",
         "records",
-        "rest",
-        "rest_from",
+        "seen",
         "size_bytes",
         "timestamps",
         "watchers",
     )
 
+    seen: set[int]
+    """The records whose error the user has looked at. Only a failed batch has it."""
+
     def __init__(self, queue: PartitionQueue, deadline: float, limit_bytes: int) -> None:
         self.queue = queue
         self.is_done = False
         self.error: BaseException | None = None
-        self.is_reported = False
-        """Whether the user has looked at the outcome."""
+        self.losses: Losses | None = None
+        """What counts the records, if the batch has failed."""
         self.watchers: list[Callable[[], None]] = []
         self.deadline = deadline
         self.limit_bytes = limit_bytes
@@ -155,9 +198,12 @@ class Batch:
         self.size_bytes = 0
         self.count = 0
         self.records: Unsent = []
-        self.rest: Batch | None = None
-        """The batch that has the records from ``rest_from`` on, if this one has been split."""
-        self.rest_from = 0
+        self.chosen: dict[int, int] = {}
+        """The partitions that the user has asked for, by the index of the record."""
+        self.moved: list[Delivery] | None = None
+        """Where each record is now, if the batch has been split or its records were placed anew."""
+        self.may_create = True
+        """Whether the records may create their topic: not once it has been seen to exist since they were accepted."""
         self.attempts = 0
         self.problem: ClientError | None = None
         """Why the last attempt failed."""
@@ -167,6 +213,11 @@ class Batch:
         self.base_offset = -1
         self.timestamps: list[int] = []
         """Set when the batch is done, so that its records can be dropped."""
+
+    @property
+    def found_no_topic(self) -> bool:
+        """Whether the broker answered the last attempt by saying that there is no such partition."""
+        return isinstance(self.problem, BrokerError) and self.problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def encode(self, codec: Codec) -> bytearray:
         """Encode the batch, identically on each retry so that the broker detects duplicates. Raises CodecMissing."""
@@ -190,15 +241,20 @@ class Batch:
             watcher()
         self.watchers.clear()
 
-    def split_off(self) -> Batch:
-        """Move the second half of the records to a new batch."""
-        rest = Batch(self.queue, self.deadline, CLOSED)
-        middle, records = self.count // 2, without_runs(self.records)
-        rest.records, self.records = records[middle * FIELDS :], records[: middle * FIELDS]
-        rest.count, self.count = self.count - middle, middle
-        rest.rest, rest.rest_from = self.rest, self.rest_from - middle
-        self.rest, self.rest_from = rest, middle
-        rest.size_bytes = self.size_bytes // 2
-        self.size_bytes -= rest.size_bytes
-        self.packed = None
-        return rest
+    def split(self, groups: Iterable[Iterable[int]]) -> list[Batch]:
+        """Move the records to new batches. Each group has the indexes for one of them, and none may be left out."""
+        records, parts = one_by_one(self.records), []
+        self.moved = [Delivery() for _ in records]
+        for group in groups:
+            part = Batch(self.queue, self.deadline, CLOSED)
+            part.may_be_stored, part.may_create = self.may_be_stored, False
+            for index in group:
+                self.moved[index].batch, self.moved[index].index = part, part.count
+                if index in self.chosen:
+                    part.chosen[part.count] = self.chosen[index]
+                part.records += records[index]
+                part.size_bytes += size_of(records[index])
+                part.count += 1
+            parts.append(part)
+        self.finish()
+        return parts

@@ -10,7 +10,7 @@ from typing import Any
 
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec
-from walrusmq.protocol.records.header import BatchHeader
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.protocol.records.varints import varint
@@ -19,6 +19,8 @@ Unsent = list[Any]
 """Records before they have offsets, in one flat list: timestamp in ms, key, value, packed headers, timestamp, ...
 
 A run has a list of values instead of the value. The garbage collector has no tuples to track."""
+Fields = tuple[int, bytes | None, bytes | None, bytes]
+"""One record's timestamp in ms, key, value and packed headers."""
 FIELDS = 4
 NO_HEADERS = b"\0"
 RECORD_OVERHEAD_BYTES = 24
@@ -52,7 +54,7 @@ def pack_headers(headers: Headers) -> bytes:
 
 
 def encode_batch(records: Unsent, codec: Codec, producer_id: int, epoch: int, sequence: int) -> bytearray:
-    """Encode a whole batch for a Produce request. Raises CodecMissing."""
+    """Encode a whole batch for a Produce request, uncompressed if the codec saves nothing. Raises CodecMissing."""
     body, count = _encode_records(records)
     header = BatchHeader(
         base_offset=0,
@@ -69,16 +71,25 @@ def encode_batch(records: Unsent, codec: Codec, producer_id: int, epoch: int, se
         base_sequence=sequence,
         record_count=count,
     )
-    return pack(header, body, codec)
+    packed = pack(header, body, codec)
+    if codec != Codec.NONE and len(packed) >= HEADER_BYTES + len(body):
+        return pack(header, body, Codec.NONE)
+    return packed
 
 
-def without_runs(records: Unsent) -> Unsent:
-    """Expand runs into individual records."""
-    single: Unsent = []
-    for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True):
-        for each in value if type(value) is list else [value]:
-            single += (timestamp, key, each, headers)
-    return single
+def size_of(record: Fields) -> int:
+    """The most bytes that a record takes in a batch."""
+    _, key, value, headers = record
+    return RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(headers) - len(NO_HEADERS)
+
+
+def one_by_one(records: Unsent) -> list[Fields]:
+    """The individual records, with runs expanded."""
+    return [
+        (timestamp, key, each, headers)
+        for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True)
+        for each in (value if type(value) is list else [value])
+    ]
 
 
 def timestamps_of(records: Unsent) -> list[int]:

@@ -11,14 +11,15 @@ from time import time
 from types import TracebackType
 from typing import Generic, Self
 
-from walrusmq.client.accumulator import Accumulator
+from walrusmq.client.accumulator import STALL_S, Accumulator
 from walrusmq.client.batch import Delivery, RecordMetadata
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers
+from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_positive
 from walrusmq.client.records import HeadersLike, SentK, SentV, as_bytes, encode_headers
 from walrusmq.client.sender import Sender
-from walrusmq.client.tracing import Tracer
+from walrusmq.client.tracing import Acceptance, Tracer, for_client
+from walrusmq.client.unclosed import Watch
 from walrusmq.protocol.records.batch import Headers
 from walrusmq.protocol.records.compression import Codec, compress
 
@@ -27,6 +28,8 @@ TURN_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 WARM_UP_BYTES = 4 << 20
 """Once glibc has freed a block this large, it reuses smaller ones. Until then, each batch pays for fresh pages."""
+RESERVE = 0.25
+"""If stalled partitions have filled the buffer, the others may exceed it by this share."""
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
@@ -43,11 +46,14 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     0, a broker that fails may lose records, and a retry may store some twice.
 
     ``linger_ms`` is how long a record may wait for others. ``batch_bytes`` and ``max_buffer_bytes`` limit a batch and
-    the whole buffer. A record that can't be delivered within ``delivery_timeout_ms`` fails.
+    the whole buffer; if stalled partitions fill it, the others get a quarter more.
+    A record that can't be delivered within ``delivery_timeout_ms`` fails.
 
     Keys and values are bytes or strings. ``key_serializer`` and ``value_serializer`` can convert other types. None is
     sent as a null.
     """
+
+    _watch: Watch | None = None
 
     def __init__(
         self,
@@ -83,10 +89,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         self._request_timeout_ms = request_timeout_ms
         self._key_serializer = key_serializer
         self._value_serializer = value_serializer
-        self._tracer = tracer
         self._last_topic: str | None = None
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
-        self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, self._wake)
+        self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, is_idempotent=self._acks == -1)
         self._cluster = Cluster(
             bootstrap_servers,
             client_id=client_id,
@@ -96,7 +101,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             sasl_plain_username=sasl_plain_username,
             sasl_plain_password=sasl_plain_password,
         )
+        self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._sender: Sender | None = None
+        self._is_closed = False
+
+    def __del__(self) -> None:
+        if self._watch is not None:
+            self._watch.end("the producer was garbage collected")
 
     async def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
@@ -104,25 +115,40 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             self._started()
             return
         await self._cluster.start()
+        if self._sender is not None:  # another task has started it meanwhile
+            return
         bytes(WARM_UP_BYTES)
+        self._watch = Watch(self._accumulator)
         self._sender = Sender(
             self._accumulator,
             self._cluster,
             acks=self._acks,
             codec=self._codec,
+            linger_s=self._linger_s,
             request_timeout_ms=self._request_timeout_ms,
         )
 
     async def close(self) -> None:
-        """Deliver the pending records, then disconnect. Raises like `flush` if a record was lost."""
-        if self._sender is None:
+        """Accept no more records, deliver the pending ones, and disconnect. Raises like `flush` if one was lost.
+
+        If it is cancelled, the pending records fail, and their number is logged.
+        """
+        if self._watch is None or self._watch.is_inherited:
             return
+        sender = self._own_sender()
+        self._is_closed = True
+        self._accumulator.allow(0)
         try:
-            if self._sender.failure is None:
-                await self.flush()
+            await self._drain(sender)
         finally:
-            await self._sender.stop(Closed("the producer is closed"))
-            await self._cluster.close()
+            try:
+                await sender.stop(Closed("the producer is closed"))
+            finally:
+                await self._cluster.close()
+        error = self._accumulator.take_unreported()
+        self._watch.end("the producer is closed")
+        if error is not None:
+            raise error
 
     stop = close
 
@@ -148,6 +174,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
         To send many, don't wait for each: use `enqueue`.
         """
+        self._started()
         return await (await self.enqueue(topic, value, key, partition, timestamp_ms, headers))
 
     send_and_wait = send
@@ -184,12 +211,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     return delivery
             if accumulator.allowance_bytes > 0 and (key is None or isinstance(key, bytes)):
                 return self._accept_bytes(topic, key, value)
+        checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes <= 0:
-            await self._wait_for_room()
-            delivery = self._accept(topic, value, key, headers, partition, timestamp_ms)
+            await self._wait_for_room(topic, partition, checked[1])
+            delivery = self._accept(topic, partition, *checked)
             await asyncio.sleep(0)
             return delivery
-        return self._accept(topic, value, key, headers, partition, timestamp_ms)
+        return self._accept(topic, partition, *checked)
 
     def _accept_bytes(self, topic: str, key: bytes | None, value: bytes) -> Delivery:
         """Accept a record that needs no checks. Two keyless records in a row for one topic start a run."""
@@ -201,29 +229,31 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             self._last_topic = topic
         return delivery
 
-    async def _wait_for_room(self) -> None:
-        timeout_s = self._accumulator.timeout_s
+    async def _wait_for_room(self, topic: str, partition: int | None, key: bytes | None) -> None:
+        if self._find_room(topic, partition, key):
+            return
+        sender, timeout_s = self._started(), self._accumulator.timeout_s
+        stall = asyncio.get_running_loop().call_later(1.1 * STALL_S, sender.notify)
         try:
             async with asyncio.timeout(timeout_s):
-                while not self._renew_allowance():
-                    await self._started().change()
+                await sender.change()
+                while not self._find_room(topic, partition, key):
+                    await sender.change()
         except TimeoutError:
             raise Timeout(f"the buffer stayed full for {timeout_s:g} s: check the broker, or send less") from None
+        finally:
+            stall.cancel()
 
-    def _renew_allowance(self) -> bool:
-        """Allow some more records. False if the buffer is full."""
-        sender = self._started()
-        room_bytes = self._max_buffer_bytes - self._accumulator.size_bytes
-        self._accumulator.allow(min(room_bytes, TURN_BYTES))
-        if room_bytes <= 0:
-            sender.send_now()
-        return room_bytes > 0
-
-    def _wake(self, is_urgent: bool) -> None:
-        if is_urgent:
-            self._started().send_now()
-        else:
-            self._started().send_soon(self._linger_s)
+    def _find_room(self, topic: str, partition: int | None, key: bytes | None) -> bool:
+        """Renew the allowance. False if the buffer is too full for this record."""
+        sender, accumulator = self._started(), self._accumulator
+        room_bytes = self._max_buffer_bytes - accumulator.size_bytes
+        accumulator.allow(min(room_bytes, TURN_BYTES))
+        if room_bytes > 0:
+            return True
+        sender.send_now()
+        is_reserve_left = -room_bytes < RESERVE * self._max_buffer_bytes
+        return is_reserve_left and accumulator.is_held_up_by_others(topic, partition, key)
 
     def send_nowait(
         self,
@@ -235,11 +265,12 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         headers: HeadersLike | None = None,
     ) -> Delivery:
         """Accept a record without waiting. Raises BufferFull. The delivery reports the outcome."""
-        if self._accumulator.allowance_bytes <= 0 and not self._renew_allowance():
+        checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
+        if self._accumulator.allowance_bytes <= 0 and not self._find_room(topic, partition, checked[1]):
             raise BufferFull(f"{self._accumulator.size_bytes} bytes are waiting to be sent: await enqueue() instead")
-        return self._accept(topic, value, key, headers, partition, timestamp_ms)
+        return self._accept(topic, partition, *checked)
 
-    def _accept(
+    def _checked(
         self,
         topic: str,
         value: SentV | None,
@@ -247,8 +278,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         headers: HeadersLike | None,
         partition: int | None,
         timestamp_ms: int | None,
-    ) -> Delivery:
-        """Validate and accept any record. An invalid one must fail here, or it would fail its whole batch."""
+    ) -> tuple[int, bytes | None, bytes | None, Headers]:
+        """Validate and serialize a record: timestamp, key, value and headers. An invalid one fails here, alone."""
         if partition is not None and (not isinstance(partition, int) or partition < 0):
             raise IndexError(f"{topic} has no partition {partition!r}")
         if timestamp_ms is None:
@@ -257,17 +288,21 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
         raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
         raw = None if value is None else as_bytes(self._value_serializer(value) if self._value_serializer else value)
-        encoded = encode_headers(headers) if headers else ()
+        return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()
+
+    def _accept(
+        self, topic: str, partition: int | None, time_ms: int, key: bytes | None, value: bytes | None, headers: Headers
+    ) -> Delivery:
         if self._tracer is None:
-            return self._add(topic, partition, timestamp_ms, raw_key, raw, encoded)
-        return self._tracer.send(topic, encoded, partial(self._add, topic, partition, timestamp_ms, raw_key, raw))
+            return self._add(topic, partition, time_ms, key, value, headers)
+        add = partial(self._add, topic, partition, time_ms, key, value)
+        return self._tracer.send(topic, headers, Acceptance(add, key, value))
 
     def _add(
         self, topic: str, partition: int | None, time_ms: int, key: bytes | None, value: bytes | None, headers: Headers
     ) -> Delivery:
-        packed = pack_headers(headers) if headers else NO_HEADERS
-        size_bytes = RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b"") + len(packed) - len(NO_HEADERS)
-        return self._accumulator.add(topic, partition, (time_ms, key, value, packed), size_bytes)
+        record = time_ms, key, value, pack_headers(headers) if headers else NO_HEADERS
+        return self._accumulator.add(topic, partition, record, size_of(record))
 
     async def flush(self) -> None:
         """Wait until all records accepted so far are stored or have failed.
@@ -280,19 +315,32 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         ...     print(delivery.done())
         True
         """
-        sender, began = self._started(), _now()
+        sender = self._own_sender()
+        if sender.failure is None:
+            await self._drain(sender)
+        if (error := self._accumulator.take_unreported() or sender.failure) is not None:
+            raise error
+
+    async def _drain(self, sender: Sender) -> None:
+        began = _now()
         while self._accumulator.holds_records_from(began):
             sender.send_now()
             await sender.change()
-        self._started()
-        if (error := self._accumulator.take_unreported()) is not None:
-            raise error
 
     def _started(self) -> Sender:
-        if self._sender is None:
+        """The sender, if it accepts records."""
+        sender = self._own_sender()
+        if sender.failure is not None:
+            raise sender.failure
+        if self._is_closed:
+            raise Closed("the producer is closed")
+        return sender
+
+    def _own_sender(self) -> Sender:
+        if self._sender is None or self._watch is None:
             raise Closed("the producer isn't started: use `async with`, or await start()")
-        if self._sender.failure is not None:
-            raise self._sender.failure
+        if self._sender.failure is None:
+            self._watch.check_caller()
         return self._sender
 
 

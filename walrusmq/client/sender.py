@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
 from itertools import islice
 
 from walrusmq.client.accumulator import Accumulator
-from walrusmq.client.background_jobs import BackgroundJobs, guarded
-from walrusmq.client.batch import ANONYMOUS, Batch, Identity, PartitionQueue
-from walrusmq.client.cluster import CREATION_TIMEOUT_S, FIRST_BACKOFF_S, LAST_BACKOFF_S, Cluster
+from walrusmq.client.background_jobs import guarded
+from walrusmq.client.batch import Batch, PartitionQueue
+from walrusmq.client.cluster import FIRST_BACKOFF_S, LAST_BACKOFF_S, Cluster
 from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, Timeout, check
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout
+from walrusmq.client.routes import LEADERS, UPKEEP, Routes, cannot_wait, is_frozen
 from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.produce import (
     PartitionProduceData,
     PartitionProduceResponse,
@@ -35,6 +34,10 @@ ANSWER_SLACK_S = 2.0
 """How much later than the broker's own timeout a response may arrive."""
 LAST_ATTEMPT_S = 1.0
 """A request gets at least this long, even if its records are about to expire."""
+MAX_WAIT_S = 1.0
+"""Queues that lack something are rechecked this often, in case the program has cancelled the job that gets it."""
+ENVELOPE_BYTES = 512
+"""What a request adds to a batch: its header, and the names of the client and the topic."""
 ALL = -1
 
 OUTCOME_UNKNOWN = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
@@ -48,28 +51,29 @@ IDENTITY_LOST = frozenset(
     }
 )
 """The broker has forgotten the producer. As only one batch is in flight, nothing else can cause these."""
-
-IDENTITY = -1
-LEADERS = -2
-PARTITIONS = -3
-"""Job keys. A job that connects to a node uses the node's id."""
-METADATA_AGE_S = 60.0
-"""How often the producer checks its topics for new partitions."""
-TOPICS_AT_ONCE = 500
-"""The most topics in one Metadata request."""
-MAX_EXPIRY_S = 3600.0
-
-log = logging.getLogger("walrusmq.client")
+CONTENT_REFUSED = frozenset(
+    {
+        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+    }
+)
+"""The broker has stored nothing, because of the batch's size or some of its records."""
 
 
 class Sender:
-    """Sends batches as they become ready. It uses callbacks, so a record needs no task.
-
-    Background jobs get whatever a queue still needs: the producer's identity, the leader, or a connection to it.
-    """
+    """Sends batches as they become ready. It uses callbacks, so a record needs no task."""
 
     def __init__(
-        self, accumulator: Accumulator, cluster: Cluster, *, acks: int, codec: Codec, request_timeout_ms: int
+        self,
+        accumulator: Accumulator,
+        cluster: Cluster,
+        *,
+        acks: int,
+        codec: Codec,
+        linger_s: float,
+        request_timeout_ms: int,
     ) -> None:
         self.failure: BaseException | None = None
         """The error that stopped the sender. Nothing is accepted after it."""
@@ -78,7 +82,7 @@ class Sender:
         self._acks = acks
         self._codec = codec
         self._request_timeout_ms = request_timeout_ms
-        self._identity: Identity | None = None if acks == ALL else ANONYMOUS
+        self._linger_s = linger_s
         self._loop = asyncio.get_running_loop()
         self._next_turn: asyncio.TimerHandle | asyncio.Handle | None = None
         """Set while a send is scheduled."""
@@ -87,9 +91,21 @@ class Sender:
         self._parked: dict[Connection, dict[PartitionQueue, None]] = {}
         """Queues that wait for a busy connection. They are kept apart, so that a turn needn't visit them."""
         self._expiry: asyncio.TimerHandle | None = None
-        self._jobs = BackgroundJobs("producer", self.send_now, self._end)
+        self._routes = Routes(accumulator, cluster, self._routes_changed, self._end)
         self._safe_turn = guarded(self._turn, "producer", self._end)
         self._change = asyncio.Event()
+        accumulator.wake, accumulator.is_available = self._wake, self._routes.is_available
+
+    def _wake(self, is_urgent: bool) -> None:
+        if is_urgent or (self._linger_s and is_frozen(self._loop)):
+            self.send_now()
+        else:
+            self.send_soon(self._linger_s)
+
+    def _routes_changed(self) -> None:
+        self.notify()
+        if self._accumulator.ready or self._accumulator.unplaced:
+            self.send_now()
 
     def send_soon(self, delay_s: float = 0) -> None:
         """Send what is ready, at once or after a delay. Does nothing if a send is already scheduled."""
@@ -113,7 +129,7 @@ class Sender:
     async def stop(self, why: BaseException) -> None:
         """Stop sending, and fail the remaining records."""
         self._end(why)
-        await self._jobs.stopped()
+        await self._routes.jobs.stopped()
 
     def _end(self, why: BaseException) -> None:
         if self.failure is not None:
@@ -122,13 +138,12 @@ class Sender:
         for handle in (self._next_turn, self._expiry):
             if handle is not None:
                 handle.cancel()
-        self._jobs.cancel()
-        if self._accumulator.size_bytes:
-            log.error("%d bytes of records weren't delivered: %s", self._accumulator.size_bytes, why)
+        self._routes.jobs.cancel()
         self._accumulator.fail_all(why)
-        self._notify()
+        self.notify()
 
-    def _notify(self) -> None:
+    def notify(self) -> None:
+        """Wake up those who wait for a change."""
         self._change.set()
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
@@ -145,7 +160,7 @@ class Sender:
             if left_bytes <= 0 or len(sendable) == MAX_TURN_BATCHES:
                 self.send_soon()
                 break
-            found = self._connection(queue)
+            found = self._routes.connection(queue)
             if not isinstance(found, Connection):
                 lacking.append((queue, found))
             elif self._in_flight[found] >= MAX_IN_FLIGHT and queue.batches[0].deadline > now:
@@ -162,10 +177,12 @@ class Sender:
             else:
                 requests.setdefault(connection, []).append(batch)
         for connection, batches in requests.items():
-            self._send(connection, batches)
-        self._run(PARTITIONS)
+            self._send_what_fits(connection, batches)
+        if self._accumulator.topics:
+            self._routes.run(UPKEEP)
         if lacking or self._accumulator.unplaced:
             self._wait_for(lacking)
+        self._routes.forget_final_problems()
 
     def _park(self, queue: PartitionQueue, connection: Connection) -> None:
         del self._accumulator.ready[queue]
@@ -184,107 +201,50 @@ class Sender:
                 ready.move_to_end(queue, last=False)
                 self.send_now()
 
-    def _connection(self, queue: PartitionQueue) -> Connection | int:
-        """The connection to a queue's leader, or what is missing."""
-        if queue.identity is None:
-            if self._identity is None:
-                return IDENTITY
-            queue.identity, queue.sequence = self._identity, 0
-        leader = self._cluster.metadata.leader(queue.topic, queue.partition)
-        if leader is None:
-            return LEADERS
-        return self._cluster.open_connection(leader) or leader
-
     def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
-        """Run the jobs for these queues and for unplaced records, and fail what has waited too long."""
+        """Run the jobs for these queues and for unplaced records, and fail what can't wait any longer."""
         now = self._loop.time()
-        next_deadline = now + MAX_EXPIRY_S
-        for topic, since in list(self._accumulator.unplaced.items()):
-            deadline = since + self._accumulator.timeout_s
-            if deadline <= now:
-                problem = self._jobs.problems.get(LEADERS)
-                self._fail_unplaced(topic, problem or self._too_late(f"no broker described topic {topic}"))
+        next_deadline = now + MAX_WAIT_S
+        for topic, batch in list(self._accumulator.unplaced.items()):
+            problem, is_final = self._routes.problem(LEADERS, topic)
+            if is_final or batch.deadline <= now:
+                self._accumulator.fail_unplaced(topic, problem or self._too_late(f"no broker described topic {topic}"))
+                self.notify()
             else:
-                next_deadline = min(next_deadline, deadline)
-                self._run(LEADERS)
+                next_deadline = min(next_deadline, batch.deadline)
+                self._routes.run(LEADERS)
         for queue, job in lacking:
-            problem = self._jobs.problems.get(job)
-            is_final = problem is not None and not problem.is_retriable
+            problem, is_final = self._routes.problem(job, queue.topic)
             while queue.batches and (is_final or queue.batches[0].deadline <= now):
                 batch = self._accumulator.take(queue)
                 self._fail(batch, problem or batch.problem or self._too_late(f"{queue} had no leader"))
             if queue.batches:
                 next_deadline = min(next_deadline, queue.batches[0].deadline)
-                self._run(job)
+                self._routes.run(job)
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry = self._loop.call_at(next_deadline, self.send_now)
+        self._expiry = self._loop.call_at(next_deadline, self._routes_changed)
 
     def _too_late(self, what: str) -> Timeout:
         return Timeout(
             f"{what} within {self._accumulator.timeout_s:g} s: check the broker, or raise delivery_timeout_ms"
         )
 
-    def _run(self, job: int) -> None:
-        if job == IDENTITY:
-            self._jobs.run(job, self._identify)
-        elif job == LEADERS:
-            self._jobs.run(job, self._find_leaders)
-        elif job == PARTITIONS:
-            self._jobs.run(job, self._look_for_partitions)
-        else:
-            self._jobs.run(job, lambda: self._connect(job))
+    def _send_what_fits(self, connection: Connection, batches: list[Batch]) -> None:
+        """Send the batches, in requests that the broker won't hang up on."""
+        limit_bytes = self._routes.request_limits.get(connection.address)
+        if limit_bytes is None or self._request_bytes(batches) <= limit_bytes:
+            self._send(connection, batches)
+            return
+        for batch in batches:
+            if (size_bytes := self._request_bytes([batch])) <= limit_bytes:
+                self._send(connection, [batch])
+            else:
+                why = f"it takes {size_bytes} bytes, and the broker's socket.request.max.bytes is {limit_bytes}"
+                self._refuse(batch, BrokerError(ErrorCode.MESSAGE_TOO_LARGE, f"a record for {batch.queue}", why), {})
 
-    async def _look_for_partitions(self) -> None:
-        await asyncio.sleep(METADATA_AGE_S)
-        names = self._accumulator.topics()
-        for start in range(0, len(names), TOPICS_AT_ONCE):
-            some = names[start : start + TOPICS_AT_ONCE]
-            await self._cluster.refresh(some)
-            for name in some:
-                if (topic := self._cluster.metadata.topics.get(name)) is not None:
-                    self._accumulator.grow(name, len(topic.leaders))
-
-    async def _connect(self, node_id: int) -> None:
-        try:
-            await self._cluster.connection(node_id)
-        except ClientError:
-            self._cluster.metadata.forget_node(node_id)  # another node may lead its partitions now
-            raise
-
-    async def _identify(self) -> None:
-        response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
-        check(response.error_code, "getting a producer id")
-        self._identity = Identity(response.producer_id, response.producer_epoch)
-
-    async def _find_leaders(self) -> None:
-        """Look up the missing leaders, and place the records that were waiting for them."""
-        metadata, accumulator = self._cluster.metadata, self._accumulator
-        wanted = set(accumulator.unplaced)
-        wanted.update(each.topic for each in accumulator.ready if metadata.leader(each.topic, each.partition) is None)
-        wanted = set(islice(wanted, TOPICS_AT_ONCE))
-        codes = await self._cluster.refresh(wanted, create=True)
-        problem = None
-        for name in wanted & accumulator.unplaced.keys():
-            if (topic := metadata.topics.get(name)) is not None:
-                accumulator.place(name, len(topic.leaders))
-                self._notify()
-                continue
-            problem = BrokerError(codes.get(name, ErrorCode.LEADER_NOT_AVAILABLE), f"topic {name}")
-            waited_s = self._loop.time() - accumulator.unplaced[name]
-            is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S
-            if not problem.is_retriable or is_missing:
-                self._fail_unplaced(name, problem)
-        for queue in accumulator.ready:
-            if queue.topic in wanted and metadata.leader(queue.topic, queue.partition) is None:
-                raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(queue))
-        if problem is not None and problem.is_retriable:  # other errors affect only their own topic
-            raise problem
-
-    def _fail_unplaced(self, topic: str, error: ClientError) -> None:
-        log.error("records for %s weren't delivered: %s", topic, error)
-        self._accumulator.fail_unplaced(topic, error)
-        self._notify()
+    def _request_bytes(self, batches: list[Batch]) -> int:
+        return sum(ENVELOPE_BYTES + len(batch.encode(self._codec)) for batch in batches)
 
     def _send(self, connection: Connection, batches: list[Batch]) -> None:
         topics: dict[str, TopicProduceData] = {}
@@ -317,6 +277,8 @@ class Sender:
         self._unpark(self._parked.get(connection, {}), MAX_TURN_BATCHES)
         error = answer.exception()
         if isinstance(error, ClientError):
+            if isinstance(error, ConnectError) and error.reason == ConnectError.LOST:
+                self._routes.note_hang_up(connection, self._request_bytes(batches))
             for batch in batches:
                 batch.may_be_stored = True
                 self._retry(batch, error)
@@ -329,59 +291,73 @@ class Sender:
             parts = {(each.name, part.index): part for each in response.responses for part in each.partition_responses}
             for batch in batches:
                 self._settle(batch, parts[batch.queue.topic, batch.queue.partition], response)
-        self._notify()
+        self.notify()
         if any(batch.queue.batches for batch in batches):
             self.send_now()
 
     def _settle(self, batch: Batch, result: PartitionProduceResponse, response: ProduceResponse) -> None:
         """Finish a batch, or retry it."""
-        code, queue = result.error_code, batch.queue
+        code, queue, metadata = result.error_code, batch.queue, self._cluster.metadata
         if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
+            if not code and 0 <= result.base_offset < queue.end_offset:
+                metadata.forget(queue.topic)  # the only sign of a new topic with the old name and the same leader
             self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
             return
         error = BrokerError(code, f"{batch.count} records for {queue}", result.error_message)
-        if error.code == ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
-            self._accumulator.split(batch)
+        if error.code in CONTENT_REFUSED:
+            what = f"a record for {queue}"
+            culprits: dict[int, ClientError] = {
+                each.batch_index: BrokerError(code, what, each.batch_index_error_message or result.error_message)
+                for each in result.record_errors
+                if 0 <= each.batch_index < batch.count
+            }
+            self._refuse(batch, error, culprits)
         elif error.code in IDENTITY_LOST and not batch.may_be_stored and self._acks == ALL:
-            self._reset_sequences(queue)
+            self._accumulator.reset_sequences(queue)
+            metadata.lose_leader(queue.topic, queue.partition)  # it may be a new topic
             batch.packed = None
             self._retry(batch, error)
         elif error.is_retriable:
             batch.may_be_stored = batch.may_be_stored or error.code in OUTCOME_UNKNOWN
-            metadata = self._cluster.metadata
             if metadata.follow(queue.topic, queue.partition, result.current_leader, response.node_endpoints):
+                batch.problem = error
                 self._accumulator.put_back(batch)
             else:
                 metadata.lose_leader(queue.topic, queue.partition)
                 self._retry(batch, error)
         else:
+            batch.may_be_stored = True
             self._fail(batch, error)
+
+    def _refuse(self, batch: Batch, error: ClientError, culprits: dict[int, ClientError]) -> None:
+        """Find the records that a batch was refused for, so that only they fail."""
+        if batch.count == 1:
+            self._fail(batch, culprits.get(0, error))
+        else:
+            self._accumulator.split(batch, culprits)
+            self.send_now()
 
     def _retry(self, batch: Batch, error: ClientError) -> None:
         """Retry a batch: immediately the first time, then after a pause. Its queue waits for it."""
-        if self._loop.time() >= batch.deadline:
-            self._fail(batch, error)
-            return
         batch.problem = error
-        pause_s = min(FIRST_BACKOFF_S * batch.attempts**2, LAST_BACKOFF_S) if batch.attempts else 0
+        batch.may_create = batch.may_create and batch.found_no_topic
+        pause_s = min(FIRST_BACKOFF_S * batch.attempts**2, LAST_BACKOFF_S)
 
         def again() -> None:
             if self.failure is None:
                 self._accumulator.put_back(batch)
                 self.send_now()
 
-        self._loop.call_later(pause_s, again)
+        is_late = self._loop.time() >= batch.deadline
+        if is_late or (pause_s and is_frozen(self._loop)):
+            batch.attempts += 1
+            self._fail(batch, error if is_late else cannot_wait(error))
+        elif pause_s:
+            self._loop.call_later(pause_s, again)
+        else:
+            self._loop.call_soon(again)
 
     def _fail(self, batch: Batch, error: ClientError) -> None:
-        """Give up on a batch. This leaves a gap in the sequence numbers that the broker sees."""
-        log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
-        self._reset_sequences(batch.queue)
         self._accumulator.fail(batch, error)
-        self._notify()
+        self.notify()
         self.send_soon()
-
-    def _reset_sequences(self, queue: PartitionQueue) -> None:
-        """Restart at sequence 0 with a new identity. The broker would treat a reused number as a duplicate."""
-        if self._acks == ALL and queue.identity == self._identity:
-            self._identity = None
-        queue.identity = None

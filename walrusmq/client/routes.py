@@ -1,0 +1,237 @@
+"""Gets what a producer's queues need before they can send: an identity, partitions, leaders and connections."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from types import BuiltinFunctionType
+
+from walrusmq.client.accumulator import Accumulator, TopicQueue
+from walrusmq.client.background_jobs import BackgroundJobs
+from walrusmq.client.batch import Identity, PartitionQueue
+from walrusmq.client.cluster import CREATION_TIMEOUT_S, Cluster
+from walrusmq.client.connection import Connection
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, check
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
+
+IDENTITY = -1
+LEADERS = -2
+UPKEEP = -3
+RECHECK = -4
+"""Job keys. A job that connects to a node uses the node's id."""
+METADATA_AGE_S = 60.0
+"""How often the producer checks its topics for new partitions."""
+MAX_IDLE_S = 300.0
+"""A topic is forgotten after this long without records, as with Kafka's metadata.max.idle.ms."""
+RECHECK_S = 0.5
+"""How often the producer looks for the leaders of partitions that keyless records avoid."""
+TOPICS_AT_ONCE = 500
+"""The most topics in one Metadata request."""
+SMALL_REQUEST_BYTES = 4096
+"""No broker hangs up because of a request of this size."""
+USUAL_REQUEST_LIMIT_BYTES = 100 << 20
+"""Kafka's default for socket.request.max.bytes. It is assumed for a broker that doesn't show its settings."""
+BROKER = 4
+"""The kind of resource in DescribeConfigs."""
+
+
+def is_frozen(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether a test has stopped the loop's clock, as freezegun does. No timer fires then."""
+    return not isinstance(time.monotonic, BuiltinFunctionType) and loop.time() == time.monotonic() == loop.time()
+
+
+def cannot_wait(problem: ClientError) -> Timeout:
+    """The error for a problem that can't be waited out, because the clock is frozen."""
+    return Timeout(f"{problem}. The clock is frozen, so there can be no retry: pass real_asyncio=True to freeze_time")
+
+
+class Routes:
+    """Finds the connection for each queue. Background jobs get what is missing, and then call ``changed``."""
+
+    def __init__(
+        self,
+        accumulator: Accumulator,
+        cluster: Cluster,
+        changed: Callable[[], None],
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        self.jobs = BackgroundJobs("producer", changed, fail, lambda _: changed())
+        self.request_limits: dict[str, int] = {}
+        """The largest request that a node takes, by address. Only nodes that have hung up are asked for it."""
+        self._accumulator = accumulator
+        self._cluster = cluster
+        self._changed = changed
+        self._loop = asyncio.get_running_loop()
+        self._used: dict[int, Connection] = {}
+        self._hung_up: set[str] = set()
+        self._avoided: set[str] = set()
+        """Topics in which keyless records have found a partition without a leader."""
+
+    def connection(self, queue: PartitionQueue) -> Connection | int:
+        """The connection to a queue's leader, or the job that gets what is missing."""
+        if queue.identity is None:
+            if self._accumulator.identity is None:
+                return IDENTITY
+            queue.identity, queue.sequence = self._accumulator.identity, 0
+        leader = self._leader(queue)
+        if leader is None:
+            return LEADERS
+        connection = self._cluster.open_connection(leader)
+        if connection is None or connection.address in self._hung_up:
+            return leader
+        self._used[leader] = connection
+        return connection
+
+    def _leader(self, queue: PartitionQueue) -> int | None:
+        metadata = self._cluster.metadata
+        leader = metadata.leader(queue.topic, queue.partition)
+        if leader is None or metadata.topics[queue.topic].topic_id != queue.topic_id:
+            return None
+        if leader in self._used and self._used[leader].lost is not None:
+            del self._used[leader]
+            metadata.forget_node(leader)  # with acks=0, hanging up is how a node says that it no longer leads
+            return None
+        return leader
+
+    def is_available(self, queue: PartitionQueue) -> bool:
+        """Whether a partition has a leader that isn't known to be unreachable. If not, look into it."""
+        leader = self._leader(queue)
+        if leader is None:
+            self._avoided.add(queue.topic)
+            self.run(RECHECK)
+        elif leader in self.jobs.problems:
+            self.run(leader)
+        return leader is not None and leader not in self.jobs.problems
+
+    def problem(self, job: int, topic: str) -> tuple[ClientError | None, bool]:
+        """Why a job hasn't helped a topic's records, and whether they must fail now."""
+        problem = self.jobs.problems.get(job)
+        if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):  # it may be about another topic
+            own = self._accumulator.topics[topic].problem
+            if problem is None or own is None:
+                return own, False
+            problem = own
+        if problem is not None and problem.is_retriable and is_frozen(self._loop):
+            return cannot_wait(problem), True
+        return problem, problem is not None and not problem.is_retriable
+
+    def forget_final_problems(self) -> None:
+        """Let later records try again: a password or an ACL may be right by then."""
+        for job, problem in list(self.jobs.problems.items()):
+            if is_frozen(self._loop):
+                self.jobs.abandon(job)  # its pause would never end
+            elif problem.is_retriable:
+                continue
+            del self.jobs.problems[job]
+
+    def note_hang_up(self, connection: Connection, request_bytes: int) -> None:
+        """A node has hung up instead of answering. That is also what it does if a request is too large."""
+        if request_bytes > SMALL_REQUEST_BYTES:
+            self._hung_up.add(connection.address)
+
+    def run(self, job: int) -> None:
+        """Start a job, unless it is running."""
+        if job == IDENTITY:
+            self.jobs.run(job, self._identify)
+        elif job == LEADERS:
+            self.jobs.run(job, self._find_leaders)
+        elif job == UPKEEP:
+            self.jobs.run(job, self._keep_up)
+        elif job == RECHECK:
+            self.jobs.run(job, self._recheck)
+        else:
+            self.jobs.run(job, lambda: self._connect(job))
+
+    async def _identify(self) -> None:
+        response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
+        check(response.error_code, "getting a producer id")
+        self._accumulator.identity = Identity(response.producer_id, response.producer_epoch)
+
+    async def _connect(self, node_id: int) -> None:
+        try:
+            connection = await self._cluster.connection(node_id)
+        except ClientError:
+            self._cluster.metadata.forget_node(node_id)  # another node may lead its partitions now
+            raise
+        if connection.address in self._hung_up:
+            self.request_limits[connection.address] = await self._request_limit(node_id)
+            self._hung_up.discard(connection.address)
+
+    async def _request_limit(self, node_id: int) -> int:
+        name = "socket.request.max.bytes"
+        resource = DescribeConfigsResource(resource_type=BROKER, resource_name=str(node_id), configuration_keys=[name])
+        try:
+            response = await self._cluster.ask_node(node_id, DescribeConfigsRequest(resources=[resource]))
+        except ConnectError:  # if the node is down, the next attempt to send will say so
+            return USUAL_REQUEST_LIMIT_BYTES
+        values = (each.value or "" for result in response.results for each in result.configs if each.name == name)
+        return next((int(value) for value in values if value.isdecimal()), USUAL_REQUEST_LIMIT_BYTES)
+
+    async def _keep_up(self) -> None:
+        """Forget idle topics, and look for new partitions of the others."""
+        while self._accumulator.topics:
+            await asyncio.sleep(METADATA_AGE_S)
+            self.request_limits.clear()
+            for name in self._accumulator.forget_idle(self._loop.time() - MAX_IDLE_S):
+                self._cluster.metadata.forget(name)
+            await self._look_up(self._accumulator.topics, create=False)
+
+    async def _recheck(self) -> None:
+        await asyncio.sleep(RECHECK_S)
+        names, self._avoided = self._avoided, set()
+        await self._look_up(names, create=False)
+
+    async def _find_leaders(self) -> None:
+        """Look up the topics whose records wait for partitions or leaders. Raises if some have to wait on."""
+        accumulator = self._accumulator
+        wanted = dict.fromkeys(accumulator.unplaced)
+        wanted.update((queue.topic, None) for queue in accumulator.ready if self._leader(queue) is None)
+        new = dict.fromkeys(name for name in wanted if any(b.may_create for b in accumulator.topics[name].batches()))
+        await self._look_up(new, create=True)
+        await self._look_up([name for name in wanted if name not in new], create=False)
+        for name in wanted:
+            if name in accumulator.topics and (problem := accumulator.topics[name].problem) is not None:
+                raise problem
+
+    async def _look_up(self, topics: Iterable[str], *, create: bool) -> None:
+        known, names = self._accumulator.topics, list(topics)
+        for start in range(0, len(names), TOPICS_AT_ONCE):
+            accepted = {name: known[name].batches() for name in names[start : start + TOPICS_AT_ONCE] if name in known}
+            codes = await self._cluster.refresh(accepted, create=create)
+            for name in accepted.keys() & known.keys():
+                topic = self._cluster.metadata.topics.get(name)
+                if topic is None or not topic.leaders:
+                    code = codes.get(name, ErrorCode.LEADER_NOT_AVAILABLE)
+                    self._miss(known[name], BrokerError(code, f"topic {name if name.isprintable() else ascii(name)}"))
+                    continue
+                for batch in accepted[name]:
+                    if not batch.found_no_topic:  # else the node that has answered may be behind
+                        batch.may_create = False
+                        self._accumulator.seal(batch)
+                known[name].problem = self._place(known[name], topic.topic_id, len(topic.leaders))
+            self._changed()
+
+    def _place(self, queues: TopicQueue, topic_id: bytes, count: int) -> ClientError | None:
+        """Place a topic's records. Returns what some of them still have to wait for."""
+        if not self._accumulator.place(queues.name, topic_id, count):
+            return BrokerError(ErrorCode.INCONSISTENT_TOPIC_ID, f"topic {queues.name}", "it has been created anew")
+        for queue in queues.partitions:
+            if queue.batches and self._cluster.metadata.leader(queue.topic, queue.partition) is None:
+                return BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(queue))
+        return None
+
+    def _miss(self, queues: TopicQueue, problem: BrokerError) -> None:
+        """A response has no partitions for this topic. Fail the records for which waiting won't help."""
+        accumulator, waiting = self._accumulator, queues.waiting
+        for queue in [] if problem.is_retriable else queues.partitions:
+            while queue in accumulator.ready:
+                accumulator.fail(accumulator.take(queue), problem)
+        if waiting is not None:
+            waited_s = self._loop.time() - (waiting.deadline - accumulator.timeout_s)
+            is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S
+            if not problem.is_retriable or is_missing:
+                accumulator.fail_unplaced(queues.name, problem)
+        queues.problem = problem if problem.is_retriable else None
