@@ -77,7 +77,8 @@ class Tracing:
 
         ``Consumer.process`` puts one around each call of its handler.
         """
-        name, attributes = f"process {record.topic}", self._about("process", record.topic, group) | _about_record(record)
+        name = f"process {record.topic}"
+        attributes = self._about("process", record.topic, group) | _about_record(record)
         token = context.attach(_context_of(record))  # brings the sender's baggage, too
         try:
             with self._tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER, attributes=attributes) as span:

@@ -8,7 +8,18 @@ import pytest
 import uvloop
 from support.broker_process import BrokerProcess
 
-from walrusmq.client import Admin, BrokerError, BufferFull, ClientError, Closed, Consumer, Producer, Record, sender
+from walrusmq.client import (
+    Admin,
+    BrokerError,
+    BufferFull,
+    ClientError,
+    Closed,
+    Consumer,
+    Producer,
+    Record,
+    routes,
+    sender,
+)
 
 
 async def stored(bootstrap: str, topic: str) -> list[Record]:
@@ -133,7 +144,7 @@ async def test_invalid_settings_give_clear_errors() -> None:
 
 
 async def test_a_producer_discovers_new_partitions(bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sender, "METADATA_AGE_S", 0.05)
+    monkeypatch.setattr(routes, "METADATA_AGE_S", 0.05)
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
         await admin.create_topic(topic, partitions=1)
         await producer.send(topic, b"x")

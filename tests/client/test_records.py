@@ -86,7 +86,7 @@ def test_runs_are_encoded_like_single_records(lengths: list[int], counts: list[i
     for number, count in enumerate(counts):
         values = [bytes([at % 256]) * lengths[at % len(lengths)] for at in range(count)]
         records += (START + 100 * number, None, values, encoding.NO_HEADERS, START, b"k", None, encoding.NO_HEADERS)
-    single = encoding.without_runs(records)
+    single = [field for record in encoding.one_by_one(records) for field in record]
     assert encoding.encode_batch(records, Codec.NONE, 1, 0, 0) == encoding.encode_batch(single, Codec.NONE, 1, 0, 0)
     assert encoding.timestamps_of(records) == single[:: encoding.FIELDS]
 

@@ -76,8 +76,8 @@ class BackgroundJobs:
 
     async def stopped(self) -> None:
         """Wait until all jobs have stopped."""
-        if self._tasks:
-            await asyncio.wait(self._tasks.values())
+        if running := [task for task in self._tasks.values() if not task.done()]:
+            await asyncio.wait(running)
 
 
 def guarded(callback: Callable[[], None], whose: str, fail: Callable[[BaseException], None]) -> Callable[[], None]:

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, NamedTuple
 
-from walrusmq.client.encoding import Fields, Unsent, encode_batch, one_by_one, size_of, timestamps_of
+from walrusmq.client.encoding import Unsent, encode_batch, one_by_one, size_of, timestamps_of
 from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.compression import Codec

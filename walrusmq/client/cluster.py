@@ -131,7 +131,7 @@ class Cluster:
                 raise ValueError(f"{each} needs TLS: pass ssl_context=ssl.create_default_context()")
             if each.needs_login and self._login is None:
                 raise ValueError(f"{each} needs a login: pass sasl_plain_username and sasl_plain_password")
-        self._bootstrap = [(each.host, each.port) for each in addresses]
+        self.bootstrap = [(each.host, each.port) for each in addresses]
         self._connections: dict[tuple[int, str], Connection] = {}
         self._opening: dict[tuple[int, str], asyncio.Task[Connection]] = {}
         self._search: asyncio.Task[Connection] | None = None
@@ -227,7 +227,7 @@ class Cluster:
         return self._keep_as(key, connection)
 
     def _advertised(self, node: Node, error: ConnectError) -> ConnectError:
-        if (node.host, node.port) in self._bootstrap:
+        if (node.host, node.port) in self.bootstrap:
             return error
         message = (
             f"{error.message}. The cluster advertises this address for node {node.node_id}. If it is wrong for "
@@ -283,7 +283,7 @@ class Cluster:
                 return None
 
         known = [(node.host, node.port) for node in self.metadata.nodes.values()]
-        first, *others = dict.fromkeys([*self._bootstrap, *known])
+        first, *others = dict.fromkeys([*self.bootstrap, *known])
         attempts = {self._share(attempt(*first))}
         while attempts:
             done, attempts = await asyncio.wait(

@@ -23,7 +23,7 @@ from walrusmq.client.processing import ORDERS, Processor
 from walrusmq.client.producer import Producer
 from walrusmq.client.reader import Reader
 from walrusmq.client.records import K, Record, V
-from walrusmq.client.tracing import Tracer
+from walrusmq.client.tracing import Tracer, for_client
 from walrusmq.protocol.error_codes import ErrorCode
 
 
@@ -91,7 +91,6 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._group_id = group
         self._key_deserializer = key_deserializer
         self._value_deserializer = value_deserializer
-        self._tracer = tracer
         self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
         self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
         self._connecting: dict[str, Any] = {
@@ -104,6 +103,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             "sasl_plain_password": sasl_plain_password,
         }
         self._cluster = Cluster(**self._connecting)
+        self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
         self._listeners = Listeners(on_assigned, on_revoked, on_lost)
         self._auto_commit_interval_ms = auto_commit_interval_ms if enable_auto_commit else None

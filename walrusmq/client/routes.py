@@ -153,8 +153,9 @@ class Routes:
     async def _connect(self, node_id: int) -> None:
         try:
             connection = await self._cluster.connection(node_id)
-        except ClientError:
-            self._cluster.metadata.forget_node(node_id)  # another node may lead its partitions now
+        except ClientError as error:
+            if error.is_retriable:
+                self._cluster.metadata.forget_node(node_id)  # another node may lead its partitions now
             raise
         if connection.address in self._hung_up:
             self.request_limits[connection.address] = await self._request_limit(node_id)

@@ -163,7 +163,7 @@ class Sender:
             found = self._routes.connection(queue)
             if not isinstance(found, Connection):
                 lacking.append((queue, found))
-            elif self._in_flight[found] >= MAX_IN_FLIGHT and queue.batches[0].deadline > now:
+            elif self._is_busy(found, queue.batches[0]) and queue.batches[0].deadline > now:
                 blocked.append((queue, found))
             else:
                 sendable.append((queue, found))
@@ -183,6 +183,10 @@ class Sender:
         if lacking or self._accumulator.unplaced:
             self._wait_for(lacking)
         self._routes.forget_final_problems()
+
+    def _is_busy(self, connection: Connection, batch: Batch) -> bool:
+        """Whether a batch has to wait here. A throttled connection would hold it, even beyond its deadline."""
+        return self._in_flight[connection] >= MAX_IN_FLIGHT or connection.throttled_until > batch.deadline
 
     def _park(self, queue: PartitionQueue, connection: Connection) -> None:
         del self._accumulator.ready[queue]

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import Any, Protocol
 
 from walrusmq.client.batch import Delivery
 from walrusmq.client.records import Record
 from walrusmq.protocol.records.batch import Headers
 
 
-class Acceptance(NamedTuple):
+@dataclass(slots=True)
+class Acceptance:
     """The ``accept`` that a producer passes to `Tracer.send`. It also shows the record's key and value."""
 
     add: Callable[[Headers], Delivery]
