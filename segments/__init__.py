@@ -7,5 +7,5 @@
   its ``facts`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
   nodes, ``held_segments`` and ``copied_files``.
 - Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` ``files`` and ``background`` threads.
-  The ``stopwatch`` times their work.
+  The ``stopwatch`` times their work, and ``missing_codecs`` says what to install.
 """

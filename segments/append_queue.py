@@ -25,12 +25,15 @@ from walrusmq.protocol.errors import (
     KafkaStorageError,
     NotLeaderOrFollower,
     RequestTimedOut,
+    UnsupportedCompressionType,
 )
+from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.segments.background import FairThreads
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.missing_codecs import warn_of
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
@@ -296,6 +299,9 @@ class AppendQueue:
         self._unpack(line, sender)
 
     def _not_unpacked(self, partition: Partition, batch: memoryview, error: BaseException) -> KafkaError:
+        if isinstance(error, CodecMissing):
+            warn_of(error, "refused a batch that this broker has to unpack or compress")
+            return UnsupportedCompressionType(f"on the broker, {error}")
         if isinstance(error, KafkaError):
             return error
         logger.error("unpacking a batch for %s failed unexpectedly", partition, exc_info=error)

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.record_bytes import first_since, unpack
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.segments.background import Background, Pace
@@ -24,6 +25,7 @@ from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.log_walk import find_batch
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.small_files import read_exactly
+from walrusmq.segments.missing_codecs import warn_of
 
 MAX_LOOKUP_BYTES = 32 << 20
 """The limit on unpacked bytes for one lookup in one log."""
@@ -78,7 +80,10 @@ def _first_from(
                 try:
                     _, records = unpack(read_exactly(files, fd, header.size_bytes, at), left)
                     found = first_since(records, header, timestamp, start_offset, pause)
-                except KafkaError:  # a codec that isn't installed, or records that a producer packed wrongly
+                except CodecMissing as error:
+                    warn_of(error, "a search by time found only the batch, not the record")
+                    return as_claimed
+                except KafkaError:  # records that a producer packed wrongly
                     return as_claimed
                 if found is not None:
                     return found

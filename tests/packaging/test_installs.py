@@ -7,8 +7,8 @@ import re
 import shutil
 import subprocess
 import sys
-import venv
 from contextlib import closing
+from importlib.metadata import version
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -16,24 +16,29 @@ import pytest
 from support.broker_process import BrokerProcess
 from support.pages import Terminal, snippets
 
+from walrusmq import __version__
+
 ROOT = Path(__file__).parents[2]
-PARTS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol", "pyproject.toml", "README.md", "LICENSE")
 FOLDER_NAMES = ("broker", "consensus", "segments", "metrics", "protocol")
+PARTS = ("walrusmq", *FOLDER_NAMES, "pyproject.toml", "setup.py", "README.md", "LICENSE", "run", "run-tests", "scripts")
 LEFTOVERS = shutil.ignore_patterns("__pycache__", "*.egg-info")
 INSTALL_TIMEOUT_S = 240
-#: How `python3` behaves in a full installation, and on Debian without python3-venv.
-WHOLE_PYTHON = 'exec {python} "$@"'
-WITHOUT_VENV = """case "$1 $2" in "-m venv") {python} -m venv --without-pip "$3"; exit 1;; esac
+#: How `python3` behaves on Debian without python3-venv.
+WITHOUT_VENV = """case "$1 $2" in "-m venv") {python} -m venv --without-pip "$3"
+  echo "import sys; sys.modules['ensurepip'] = None" > "$(echo "$3"/lib/python*/site-packages)/hide.pth"; exit 1;; esac
 exec {python} "$@\""""
+TOO_OLD = 'case "$1" in --version) echo Python 3.9.2;; *) exit 1;; esac'
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def run(*command: str | Path, cwd: Path) -> None:
+def run(*command: str | Path, cwd: Path, exit_code: int = 0) -> str:
+    """Run a command, and return its output, or its errors if it is meant to fail."""
     done = subprocess.run(
         list(map(str, command)), cwd=cwd, capture_output=True, text=True, timeout=INSTALL_TIMEOUT_S, check=False
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == exit_code, done.stdout + done.stderr
+    return done.stderr if exit_code else done.stdout
 
 
 @pytest.fixture(scope="session")
@@ -56,14 +61,6 @@ def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return next(out.glob("*.whl"))
 
 
-def install(where: Path, *what: str | Path) -> Path:
-    """Install into a new, empty environment; returns its bin folder."""
-    venv.create(where, with_pip=False)
-    python = where / "bin" / "python"
-    run(sys.executable, "-m", "pip", "--python", python, "install", "--quiet", *what, cwd=where)
-    return python.parent
-
-
 def check_works(binaries: Path, workplace: Path) -> None:
     """Serve from a folder that has user modules with the same names as our top-level folders."""
     workplace.mkdir()
@@ -81,40 +78,79 @@ def check_works(binaries: Path, workplace: Path) -> None:
         assert broker.stop() == 0
 
 
-@pytest.mark.soak
-def test_an_editable_install_works(source: Path, tmp_path: Path) -> None:
-    """The environment that runs these tests usually is one, so this is left to the soak."""
-    check_works(install(tmp_path / "venv", "--editable", source), tmp_path / "work")
+def path_with(python3: str, folder: Path) -> str:
+    """A folder for PATH, with a stand-in for ``python3``."""
+    folder.mkdir()
+    (folder / "python3").write_text("#!/bin/sh\n" + python3.format(python=sys.executable))
+    (folder / "python3").chmod(0o755)
+    return str(folder)
 
 
-@pytest.fixture
-def readme_steps(source: Path) -> list[str]:
-    """What the README's line does: make an environment, install, serve."""
-    (line,) = re.findall(r"^Install .*?```sh\n(.*?)\n```", (source / "README.md").read_text(), re.M | re.S)
-    steps: list[str] = line.split(" && ")
-    assert steps[2:] == ["~/.walrusmq/bin/walrusmq serve"]
-    return steps
+@pytest.fixture(scope="module")
+def clone(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A clone in which ``./run`` has made a plain install, from another folder, on a machine without ensurepip."""
+    home = tmp_path_factory.mktemp("home")
+    clone = shutil.copytree(source, home / "my clone", symlinks=True)
+    path = f"{path_with(WITHOUT_VENV, home / 'programs')}:{os.environ['PATH']}"
+    assert run("env", f"PATH={path}", "my clone/run", "--version", cwd=home) == f"walrusmq {__version__}\n"
+    return clone
 
 
-def run_at_home(home: Path, python3: str, script: str, clone: Path) -> None:
-    """Run a shell script with a fresh home folder and a stand-in for ``python3``."""
-    programs = home / "programs"
-    programs.mkdir(parents=True)
-    (programs / "python3").write_text("#!/bin/sh\n" + python3.format(python=sys.executable))
-    (programs / "python3").chmod(0o755)
-    run("env", f"HOME={home}", f"PATH={programs}:{os.environ['PATH']}", "sh", "-c", script, cwd=clone)
+def test_the_readme_starts_a_broker_and_installs_only_once(clone: Path, tmp_path: Path) -> None:
+    serve, test, *_ = snippets("README.md")
+    assert test == "./run-tests\n"
+    with closing(Terminal(clone)) as terminal:
+        terminal.serve(serve)
+        assert terminal.run("./run produce greetings 'hello, walrus' 2>&1").endswith("1 record to greetings\n")
+        assert terminal.run("./run consume greetings 2>&1") == "hello, walrus\n"
+    check_works(clone / ".venv" / "bin", tmp_path / "work")
 
 
-def test_the_readme_creates_an_environment_with_pip_on_a_full_python(readme_steps: list[str], tmp_path: Path) -> None:
-    run_at_home(tmp_path / "home", WHOLE_PYTHON, readme_steps[0], tmp_path)
-    run(tmp_path / "home" / ".walrusmq" / "bin" / "python", "-m", "pip", "--version", cwd=tmp_path)
+def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source: Path, tmp_path: Path) -> None:
+    clone = shutil.copytree(source, tmp_path / "clone", symlinks=True)
+    (clone / ".venv").mkdir()
+    programs = Path(path_with(f'echo "$PWD $*" >> {tmp_path}/calls', clone / ".venv" / "bin"))
+    for name in ("python", "walrusmq"):
+        (programs / name).symlink_to("python3")
+
+    def pip_and_pytest() -> list[str]:
+        run(clone / "run-tests", "-k", "a or b", cwd=tmp_path)
+        calls = (tmp_path / "calls").read_text()
+        (tmp_path / "calls").unlink()
+        return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -k a or b)$", calls, re.MULTILINE)
+
+    assert pip_and_pytest() == [".[test]", "pytest -k a or b"]
+    assert pip_and_pytest() == ["pytest -k a or b"]
+    with (clone / "pyproject.toml").open("a") as file:
+        file.write("# changed\n")
+    assert pip_and_pytest() == [".[test]", "pytest -k a or b"]
 
 
-def test_the_readme_installs_even_without_venv(source: Path, readme_steps: list[str], tmp_path: Path) -> None:
-    clone = tmp_path / "clone"
-    shutil.copytree(source, clone, symlinks=True)
-    run_at_home(tmp_path / "home", WITHOUT_VENV, " && ".join(readme_steps[:2]), clone)
-    check_works(tmp_path / "home" / ".walrusmq" / "bin", tmp_path / "work")
+@pytest.mark.parametrize("script", ["run", "run-tests"])
+def test_the_scripts_say_when_python_is_too_old(source: Path, tmp_path: Path, script: str) -> None:
+    path = path_with(TOO_OLD, tmp_path / "programs")
+    for name in ("cat", "dirname"):
+        Path(path, name).symlink_to(shutil.which(name))
+    said = run("env", f"PATH={path}", source / script, cwd=tmp_path, exit_code=1)
+    assert said == "WalrusMQ needs Python 3.11 or later. This machine has Python 3.9.2.\n"
+
+
+def test_a_copy_without_its_links_is_not_built(source: Path, tmp_path: Path) -> None:
+    copy = shutil.copytree(source, tmp_path / "copy", symlinks=True)
+    for name in FOLDER_NAMES:
+        (copy / "walrusmq" / name).unlink()
+        (copy / "walrusmq" / name).write_text(f"../{name}")
+    said = run(sys.executable, "-m", "pip", "wheel", "--no-deps", copy, cwd=tmp_path, exit_code=1)
+    assert "lost its symbolic links" in said
+
+
+def test_a_plain_install_works_with_plain_clients(clone: Path, tmp_path: Path) -> None:
+    """The extras of the environment that runs these tests would hide what is missing."""
+    python = clone / ".venv" / "bin" / "python"
+    clients = [f"{name}=={version(name)}" for name in ("pytest", "aiokafka", "kafka-python", "confluent-kafka")]
+    run(python, "-m", "pip", "install", "--quiet", "--no-compile", *clients, cwd=tmp_path)
+    shutil.copy(Path(__file__).with_name("plain_install.py"), tmp_path / "test_plain.py")
+    assert " passed" in run(python, "-m", "pytest", "-q", cwd=tmp_path)
 
 
 def test_the_readme_serves_with_uvx(source: Path, tmp_path: Path) -> None:

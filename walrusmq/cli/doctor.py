@@ -84,6 +84,7 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
 
     yield Finding(Verdict.GOOD, f"walrusmq {__version__} on Python {platform.python_version()}")
     yield file_limit(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+    yield codecs()
     try:
         async with Admin(bootstrap) as admin:
             cluster = await described(admin)
@@ -108,6 +109,18 @@ def file_limit(most: int) -> Finding:
         return Finding(Verdict.GOOD, f"a broker may open {'any number of' if most < 0 else f'{most:,}'} files here")
     advice = f"raise it to {ENOUGH_FILES} or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"
     return Finding(Verdict.WARNING, f"a broker may open only {most:,} files here", advice)
+
+
+def codecs() -> Finding:
+    """Check that this installation can unpack every batch."""
+    from walrusmq.protocol.records.compression import Codec, CodecMissing, compress
+
+    try:
+        compress(Codec.ZSTD, b"")
+    except CodecMissing:
+        advice = 'if producers use them, add the extra here and on the brokers: pip install "walrusmq[codecs]"'
+        return Finding(Verdict.WARNING, "this installation can't unpack snappy and zstd", advice)
+    return Finding(Verdict.GOOD, "this installation can unpack gzip, lz4, snappy and zstd")
 
 
 def states(cluster: DescribeClusterResponse) -> list[Finding]:

@@ -1,0 +1,50 @@
+# Sourced by ./run and ./run-tests, which set $root to the clone. Keeps an environment in the clone's .venv.
+venv=$root/.venv
+
+fail() {
+  echo "$*" >&2
+  exit 1
+}
+
+is_new_enough() {
+  "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+}
+
+find_python() {
+  for python in python3 python3.14 python3.13 python3.12 python3.11 python; do
+    if is_new_enough "$python"; then return; fi
+  done
+  fail "WalrusMQ needs Python 3.11 or later. This machine has $(python3 --version 2>/dev/null || echo 'no python3')."
+}
+
+has_pip() {
+  "$venv/bin/python" -m pip --version >/dev/null 2>&1
+}
+
+create_environment() {
+  if ! is_new_enough "$venv/bin/python"; then
+    find_python
+    [ ! -e "$venv/bin/python" ] || fail "$venv has a Python that is broken or older than 3.11. Remove that folder."
+    rm -f "$venv"/bin/python* "$venv"/installed*
+    # Without ensurepip, as on Debian without python3-venv, this fails but leaves an environment without pip.
+    said=$("$python" -m venv "$venv" 2>&1) || [ -x "$venv/bin/python" ] || fail "Can't create $venv: $said"
+  fi
+  has_pip || "$venv/bin/python" -m ensurepip >/dev/null 2>&1 || {
+    find_python
+    "$python" -m pip --python "$venv/bin/python" install --quiet pip
+  } || fail "Can't add pip to $venv. On Debian and Ubuntu, run: sudo apt install python3-venv"
+}
+
+# install [EXTRA]   Does nothing if the clone's place and its pyproject.toml are as they were the last time.
+install() {
+  stamp=$venv/installed${1:+-$1}
+  wanted=$(echo "$root" && cat "$root/pyproject.toml")
+  if [ -x "$venv/bin/python" ] && [ -x "$venv/bin/walrusmq" ] && [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then
+    return
+  fi
+  create_environment >&2
+  echo "Installing WalrusMQ${1:+ and its extra \"$1\"} into $venv ..." >&2
+  (cd "$root" && "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --editable ".${1:+[$1]}") \
+    </dev/null >&2 || fail "The installation failed. pip's message above says why."
+  printf '%s\n' "$wanted" >"$stamp"
+}

@@ -1,0 +1,24 @@
+"""Logs that a batch needs a codec which isn't installed. Most clients show only the error's code, not its advice."""
+
+from __future__ import annotations
+
+import logging
+
+from walrusmq.protocol.records.compression import CodecMissing
+from walrusmq.segments.stopwatch import perf_counter
+
+logger = logging.getLogger("walrusmq.segments")
+
+REPEAT_AFTER_S = 600.0
+"""How long the same warning is left out. A client may cause it with every request."""
+
+_quiet_until_s: dict[tuple[str, str], float] = {}
+"""By codec and consequence, for the whole process, which has one set of libraries."""
+
+
+def warn_of(error: CodecMissing, consequence: str) -> None:
+    """Log what to install, unless that was logged recently. `consequence` is a fixed text. Called on any thread."""
+    key, now_s = (str(error), consequence), perf_counter()
+    if now_s >= _quiet_until_s.get(key, now_s):
+        _quiet_until_s[key] = now_s + REPEAT_AFTER_S
+        logger.warning("%s: %s", consequence, error)
