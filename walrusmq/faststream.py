@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
+import logging
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -16,6 +18,7 @@ from typing import Any
 from walrusmq.client import (
     Admin,
     BrokerError,
+    ClientError,
     Closed,
     Consumer,
     Delivery,
@@ -29,6 +32,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 try:
     import aiokafka.errors
     import aiokafka.partitioner
+    from faststream import BaseMiddleware
     from faststream.exceptions import SetupError
     from faststream.kafka import KafkaBroker
     from faststream.kafka.helpers.admin import AdminService, CreateResult
@@ -37,6 +41,8 @@ except ModuleNotFoundError as error:
     raise
 
 __all__ = ["WalrusBroker"]
+
+log = logging.getLogger("walrusmq.client")
 
 CONNECTION = (
     "bootstrap_servers",
@@ -78,8 +84,21 @@ class WalrusBroker(KafkaBroker):
             await config.producer.connect(producer, config.fd_config._serializer, config.broker_codec)
             config.admin = AdminDriver()
             await config.admin.connect(**connection)
+        if NoteHandled not in config.broker_middlewares:
+            self.insert_middleware(NoteHandled)
         builder = config.builder = partial(ConsumerDriver, connection)
         return builder
+
+
+class NoteHandled(BaseMiddleware[Any, Any]):
+    """Tells a consumer's driver that a handler has returned or failed, as opposed to being cancelled."""
+
+    async def after_processed(self, exc_type: type[BaseException] | None = None, *_: Any, **__: Any) -> bool:
+        if exc_type is None or issubclass(exc_type, Exception):
+            for record in self.msg if isinstance(self.msg, tuple) else [self.msg]:
+                if isinstance(driver := getattr(record, "consumer", None), ConsumerDriver):
+                    driver.note_handled(record, has_handler=self.context.get_local("handler_") is not None)
+        return False
 
 
 class AdminDriver(AdminService):
@@ -123,12 +142,26 @@ class ProducerDriver:
     def __init__(self, producer: Producer[Any, Any]) -> None:
         self._producer = producer
         self._closed = False  # FastStream reads this, and drops the driver when it stops
-        self.start, self.stop, self.flush, self.send = producer.start, producer.close, producer.flush, producer.enqueue
+        self.start, self.stop, self.flush = producer.start, producer.close, producer.flush
         self.create_batch = Bundle
+
+    async def send(self, **message: Any) -> asyncio.Future[RecordMetadata]:
+        future: asyncio.Future[RecordMetadata] = asyncio.get_running_loop().create_future()
+        (await self._producer.enqueue(**message)).add_done_callback(partial(_pass_on, future))
+        return future
 
     async def send_batch(self, bundle: Bundle, topic: str, *, partition: int | None) -> asyncio.Future[Any]:
         deliveries = [await self._producer.enqueue(topic, partition=partition, **each) for each in bundle.messages]
         return asyncio.create_task(_first_of_all(deliveries))
+
+
+def _pass_on(future: asyncio.Future[RecordMetadata], delivery: Delivery) -> None:
+    if future.cancelled():
+        return  # the producer reports an error that nobody has seen
+    if (error := delivery.exception()) is not None:
+        future.set_exception(error)
+    else:
+        future.set_result(delivery.result())
 
 
 async def _first_of_all(deliveries: list[Delivery]) -> RecordMetadata | None:
@@ -156,6 +189,9 @@ class ConsumerDriver:
         self._topics: list[str] = []
         self._partitions: list[TopicPartition] = []
         self._consumer: Consumer[Any, Any] = Consumer()
+        self._unhandled: dict[TopicPartition, set[int]] = {}
+        """The offsets that FastStream has got but not handled: at most a batch, or a few for each worker."""
+        self._has_handler = False
 
     def subscribe(self, topics: list[str], pattern: str | None = None, listener: Any = None) -> None:
         _refuse("pattern", pattern)
@@ -163,7 +199,8 @@ class ConsumerDriver:
         if type(listener).__module__.startswith("faststream."):  # its wrapper logs aiokafka's private state
             listener = getattr(listener, "listener", None)
         if listener is not None:
-            self._options.update(on_assigned=listener.on_partitions_assigned, on_revoked=listener.on_partitions_revoked)
+            self._options["on_assigned"] = partial(_tell, listener, "on_partitions_assigned")
+            self._options["on_revoked"] = partial(_tell, listener, "on_partitions_revoked")
 
     def assign(self, partitions: list[TopicPartition]) -> None:
         _refuse("partitions together with group_id", self._options["group"])
@@ -175,26 +212,65 @@ class ConsumerDriver:
         if self._partitions:
             await self._consumer.assign(self._partitions)
 
+    async def stop(self) -> None:
+        """Close the consumer at the first unhandled record of each partition, so that it commits no more.
+
+        The consumer can't know which that is: FastStream reads ahead for its workers, and drops messages as it stops.
+        """
+        try:
+            with contextlib.suppress(ClientError):  # it is closed or has failed, so it commits nothing
+                self._rewind()
+        finally:
+            await self._consumer.close()
+
+    def _rewind(self) -> None:
+        self._consumer.pause()
+        for where in self._consumer.assignment() & self._unhandled.keys():
+            if unhandled := self._unhandled[where]:
+                self._consumer.seek(where, min(unhandled))
+            elif self._has_handler and (offset := self._consumer.position(where)) is not None:
+                self._consumer.seek(where, offset)  # the last record counts, though no next one was asked for
+
+    def note_handled(self, record: Any, *, has_handler: bool) -> None:
+        """Without a handler, the caller has only just got the record. The consumer tracks it from there."""
+        self._unhandled[TopicPartition(record.topic, record.partition)].discard(record.offset)
+        self._has_handler = has_handler
+
+    def _handed_out(self, record: Record[Any, Any]) -> Any:
+        self._unhandled.setdefault(TopicPartition(record.topic, record.partition), set()).add(record.offset)
+        converted = _converted(record)
+        converted.consumer = self  # FastStream's own name for it
+        return converted
+
     async def getone(self) -> Any:
         with _aiokafka_errors():
-            return _converted(await self._consumer.getone())
+            return self._handed_out(await self._consumer.getone())
 
     async def getmany(self, timeout_ms: float, max_records: int | None) -> dict[TopicPartition, list[Any]]:
         with _aiokafka_errors():
             found = await self._consumer.getmany(timeout_ms=timeout_ms, max_records=max_records or self._max_records)
-        return {where: list(map(_converted, records)) for where, records in found.items()}
+        return {where: list(map(self._handed_out, records)) for where, records in found.items()}
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         with contextlib.suppress(Closed):
             async for record in self._consumer:
-                yield _converted(record)
+                yield self._handed_out(record)
 
     def seek(self, partition: TopicPartition, offset: int) -> None:
         self._consumer.seek(partition, offset)
 
     def __getattr__(self, name: str) -> Any:
-        """``commit``, ``stop``, ``pause`` and the rest need no translation."""
+        """``commit``, ``pause`` and the rest need no translation."""
         return getattr(self._consumer, name)
+
+
+async def _tell(listener: Any, method: str, partitions: object) -> None:
+    """Call a rebalance listener. As in aiokafka, its error is logged, and reading goes on."""
+    try:
+        if inspect.isawaitable(result := getattr(listener, method)(partitions)):
+            await result
+    except Exception:
+        log.exception("%s.%s failed", type(listener).__name__, method)
 
 
 @contextlib.contextmanager

@@ -1,3 +1,6 @@
+import asyncio
+import random
+
 import aiokafka
 import pytest
 from faststream import AckPolicy
@@ -7,6 +10,7 @@ from faststream.kafka import TestKafkaBroker as InMemory
 from support.waiting import until
 
 from walrusmq import Admin
+from walrusmq.client import BrokerError
 from walrusmq.faststream import WalrusBroker
 
 
@@ -84,3 +88,77 @@ async def test_faststreams_own_test_client_works() -> None:
     async with InMemory(broker):
         await broker.publish("a", "words")
     assert seen == ["a"]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_a_listener_that_raises_is_logged_and_reading_goes_on(
+    bootstrap: str, topic: str, is_async: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def fail_later(*_: object) -> None:
+        raise RuntimeError("the listener failed")
+
+    class Listener(aiokafka.ConsumerRebalanceListener):
+        on_partitions_assigned = on_partitions_revoked = fail_later if is_async else lambda *_: 1 / 0
+
+    async with WalrusBroker(bootstrap) as broker:
+        subscriber = broker.subscriber(topic, group_id=topic, auto_offset_reset="earliest", listener=Listener())
+        await broker.start()
+        await broker.publish("a", topic)
+        assert (await subscriber.get_one(timeout=30)).body == b"a"
+    assert "on_partitions_assigned failed" in caplog.text
+
+
+async def test_unconfirmed_messages_give_futures(bootstrap: str, topic: str) -> None:
+    async with WalrusBroker(bootstrap) as broker:
+        abandoned = await broker.publish("a", topic, partition=0, no_confirm=True)
+        abandoned.cancel()
+        one = await broker.publish("b", topic, partition=0, no_confirm=True)
+        batch = await broker.publish_batch("c", "d", topic=topic, partition=0, no_confirm=True)
+        await asyncio.wait([one, batch])
+        assert (one.result().offset, batch.result().offset) == (1, 2)
+        with pytest.raises(BrokerError, match="TOO_LARGE"):
+            await broker.publish(random.Random(1).randbytes(2 << 20), topic)
+
+
+async def committed(bootstrap: str, group: str) -> int:
+    async with Admin(bootstrap) as admin:
+        return sum((await admin.group_offsets(group)).values())
+
+
+@pytest.mark.parametrize("how", [{}, {"max_workers": 2}, {"batch": True, "max_records": 1}], ids=str)
+@pytest.mark.parametrize("policy", [AckPolicy.ACK_FIRST, AckPolicy.ACK, AckPolicy.NACK_ON_ERROR])
+async def test_a_handler_that_is_cancelled_at_shutdown_commits_nothing(
+    bootstrap: str, topic: str, policy: AckPolicy, how: dict
+) -> None:
+    broker, seen = WalrusBroker(bootstrap, graceful_timeout=0.01), []
+    how = how | {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 100}
+
+    @broker.subscriber(topic, group_id=topic, ack_policy=policy, **how)
+    async def hang_at_b(word: object) -> None:
+        seen.extend(word)
+        if "b" in word:
+            await asyncio.Event().wait()
+
+    async with broker:
+        await broker.start()
+        await broker.publish_batch("a", "b", "c", topic=topic, partition=0)
+        await until(lambda: "b" in seen)
+    assert await committed(bootstrap, topic) == 1
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+async def test_a_graceful_shutdown_commits_exactly_what_was_handled(bootstrap: str, topic: str, workers: int) -> None:
+    """FastStream drops the messages that it has already read when it is told to stop."""
+    broker, seen = WalrusBroker(bootstrap, graceful_timeout=30), []
+    subscriber = broker.subscriber(topic, group_id=topic, auto_offset_reset="earliest", max_workers=workers)
+
+    @subscriber
+    async def finish_during_the_stop(number: int) -> None:
+        seen.append(number)
+        await until(lambda: not subscriber.running)
+
+    async with broker:
+        await broker.start()
+        await broker.publish_batch(*range(10), topic=topic, partition=0)
+        await until(lambda: len(seen) == workers)
+    assert await committed(bootstrap, topic) == workers
