@@ -107,3 +107,27 @@ def test_consume_follows_a_partition_once_its_leader_is_back() -> None:
                 assert process.wait() == 0
             finally:
                 process.kill()
+
+
+@pytest.mark.slow
+def test_consume_names_the_records_of_a_segment_whose_node_is_dead(
+    capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("walrusmq.cli.consume.STUCK_AFTER_S", 0)
+    with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
+        alive, dead = cluster.brokers
+        where = ["--bootstrap", alive.bootstrap_servers]
+        cluster.create_topic("chain", partitions=1)
+        for node, value in ((1, "before"), (2, "lost"), (1, "after")):
+            assert main(["rollover", "chain", "--to", str(node), *where]) == 0
+            assert main(["produce", "chain", value, *where]) == 0
+        dead.kill()
+        capfd.readouterr()
+        assert main(["consume", "chain", *where]) == FAILED
+        out, err = capfd.readouterr()
+        assert out == "before\nafter\n"
+        assert "can't read offset 1 of chain-0: node 2 is down" in err
+        assert main(["consume", "chain", "--group", "careful", *where]) == FAILED
+        assert capfd.readouterr().out == "before\n"
+        with Admin(alive.bootstrap_servers) as admin:
+            assert admin.group_offsets("careful") == {TopicPartition("chain", 0): 1}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import os
@@ -14,14 +13,13 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import click
 import pytest
 from confluent_kafka import Consumer
-from hypothesis import given
-from hypothesis import strategies as st
 
+from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
-from walrusmq.cli.produce import LineReader, Sent, input_chunks
-from walrusmq.cli.record_lines import json_line, shown_line
+from walrusmq.cli.record_lines import formatted, json_line, shown_line
 from walrusmq.client import Record
 from walrusmq.testing import Broker
 
@@ -36,18 +34,18 @@ Run = Callable[..., bytes]
 def run(
     broker: Broker, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes], tmp_path: Path
 ) -> Run:
-    """Run a command that succeeds, with this input. Returns its output."""
+    """Run a command with this input. Returns its output, or its errors if an exit ``code`` is given."""
     monkeypatch.setenv("WALRUS_BOOTSTRAP", broker.bootstrap_servers)
 
-    def run(*words: str, given: bytes = b"") -> bytes:
+    def run(*words: str, given: bytes = b"", code: int | None = None) -> bytes:
         (tmp_path / "input").write_bytes(given)
         with (tmp_path / "input").open() as file, monkeypatch.context() as patched:
             patched.setattr(sys, "stdin", file)
             capsysbinary.readouterr()
-            code = main(words)
+            found = main(words)
         out, err = capsysbinary.readouterr()
-        assert code == 0, err
-        return out
+        assert found == (code or 0), err
+        return out if code is None else err
 
     return run
 
@@ -78,16 +76,72 @@ def test_the_key_separator_is_never_ignored(words: list[str], capsys: pytest.Cap
     assert "--key-separator" in capsys.readouterr().err
 
 
-def test_json_copies_a_topic_byte_for_byte(run: Run, broker: Broker) -> None:
-    run("produce", "original", "-k", "k", "-H", "h=1", "text", os.fsdecode(b"\xff\x00"[:1]))
-    run("produce", "original", "--tombstone")
-    copied = run("consume", "original", "--json")
-    run("produce", "copy", "--json", given=copied)
-    first, second = broker.records("original"), broker.records("copy")
-    assert [(each.key, each.value, each.headers) for each in first] == [
-        (each.key, each.value, each.headers) for each in second
-    ]
-    assert json.loads(copied.splitlines()[1])["value_base64"] == "/w=="
+def contents(broker: Broker, topic: str) -> list[Record]:
+    return sorted(record._replace(topic="") for record in broker.records(topic))
+
+
+def test_json_copies_a_topic_exactly(run: Run, broker: Broker) -> None:
+    broker.create_topic("original", partitions=3)
+    values = [None, b"", b"\xff\x00", b'{"a":1.10 }', b"a\r\n", "\ufeff\u2028".encode(), b"null"]
+    headers = [("h", b"1"), ("h", None), ("", b""), ("\udcff", b"\xfe")]
+    with Producer(broker.bootstrap_servers) as producer:
+        for number, value in enumerate(values):
+            at = 1_700_000_000_000 - number
+            producer.send("original", value, values[number - 1], number % 3, at, headers[:number])
+    dump = run("consume", "original", "--json")
+    assert run("produce", "copy", "--json", given=dump, code=0) == b"created topic copy with 3 partitions\n"
+    assert contents(broker, "copy") == contents(broker, "original")
+    assert "/wA=" in [json.loads(line).get("value_base64") for line in dump.splitlines()]
+
+
+def test_a_dump_is_placed_by_key_if_its_partitions_do_not_fit_or_are_not_wanted(run: Run, broker: Broker) -> None:
+    dump = b"".join(b'{"key": "%d", "value": "v", "partition": %d}\n' % (number, number % 3) for number in range(20))
+    for topic, partitions in (("by-key", 2), ("narrow", 2), ("spread", 2)):
+        broker.create_topic(topic, partitions=partitions)
+    run("produce", "by-key", "-K", ":", *(f"{number}:v" for number in range(20)))
+    told = run("produce", "narrow", "--json", given=dump, code=0)
+    assert b"narrow has 2 partitions, but the dump has at least 3, so all records are placed by key" in told
+    assert run("produce", "spread", "--json", "--repartition", given=dump, code=0) == b""
+    wanted, *found = ({each.key: each.partition for each in broker.records(t)} for t in ("by-key", "narrow", "spread"))
+    assert found == [wanted, wanted]
+
+
+@pytest.mark.parametrize(
+    ("flags", "good", "bad"), [(["--json"], b'{"value": "v"}\n', b'{"key": "k"}\n'), (["-K", r"\t"], b"k\tv\n", b"k\n")]
+)
+def test_nothing_is_sent_from_a_file_with_a_bad_line(run: Run, flags: list[str], good: bytes, bad: bytes) -> None:
+    told = run("produce", "unsent", *flags, given=(b" " * 999 + good) * 300 + bad + good, code=1)
+    assert b"line 301 has no" in told
+    assert told.endswith(b"Nothing was sent.\n")
+    assert b"unsent" not in run("topics", "list")
+
+
+def test_only_produce_creates_a_topic_and_it_says_so(run: Run, broker: Broker) -> None:
+    for words in (["consume"], ["consume", "-g", "g", "-f"], ["get"]):
+        assert b"there is no topic ordrs" in run(*words, "ordrs", code=1)
+    with Admin(broker.bootstrap_servers) as admin:
+        assert "ordrs" not in admin.list_topics()
+    assert run("produce", "ordrs", "x", code=0) == b"created topic ordrs with 1 partition\n"
+    assert run("produce", "ordrs", "x", code=0) == b""
+
+
+def test_produce_obeys_a_broker_that_creates_no_topics(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("walrusmq.client.cluster.CREATION_TIMEOUT_S", 0.2)
+    with Broker(auto_create_topics_enable=False) as strict:
+        assert b"the broker didn't create it" in run("produce", "t", "x", "-b", strict.bootstrap_servers, code=1)
+
+
+@pytest.mark.parametrize(
+    ("template", "line"),
+    [
+        (r"%t-%p@%o %k=%s %h 100%%\n", b"t-1@7 k=v h=x 100%"),
+        ('{"at": %T}', b'{"at": 4611686018427387904}'),
+        ("{offset}%s", b"7%s"),
+        ("{time}", b"4611686018427387904"),
+    ],
+)
+def test_formats_take_our_fields_and_kcats(template: str, line: bytes) -> None:
+    assert formatted(template)(Record("t", 1, 7, 2**62, b"k", b"v", (("h", b"x"),))) == line
 
 
 def test_consume_starts_at_the_requested_position(run: Run) -> None:
@@ -97,6 +151,11 @@ def test_consume_starts_at_the_requested_position(run: Run) -> None:
     assert run("consume", "places", "--follow", "--max", "3") == b"0\n1\n2\n"
     assert run("consume", "places", "--since", "1h", "--partition", "0", "-n", "1") == b"0\n"
     assert run("consume", "places", "--since", "2999-01-01") == b""
+    assert run("consume", "places", "--from-beginning", "-n", "1") == b"0\n"
+    assert run("consume", "places", "-o", "beginning", "-n", "1") == b"0\n"
+    assert run("consume", "places", "-o", "end") == run("consume", "places", "-o", "10") == b""
+    assert run("consume", "places", "-o", "-2") == run("consume", "places", "-o", "8", "--last", "5") == b"8\n9\n"
+    assert b"whichever comes last" in run("consume", "places", "--since", "1h", "--last", "1", code=0)
 
 
 def test_a_group_resumes_after_the_last_printed_record(run: Run) -> None:
@@ -157,6 +216,14 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
         (["consume", "t", "--since", "soon"], "isn't a time like 10m"),
         (["consume", "t", "--format", "{colour}"], "isn't a format"),
         (["consume", "t", "--partition", "7"], "there is no partition 7"),
+        (["produce", "t", "a", "--partition", "9"], "there is no partition 9: t has 1 partition"),
+        (["produce", "t", "a", "--repartition"], "are for a dump"),
+        (["produce", "t", "--file", "/dev/zero"], "more than 64 MiB"),
+        (["consume", "t", "--offset", "999"], "there is no offset 999"),
+        (["consume", "t", "--offset", "10m"], "use --since"),
+        (["consume", "t", "--from-beginning", "--last", "1"], "choose one"),
+        (["consume", "t", "--format", "%S"], "kcat's %S has no equivalent"),
+        (["consume", "t", "-f", "%k %s"], "a format needs --format"),
         (["consume", "t", "-g", "g", "--last", "1"], "`walrusmq groups reset` moves them"),
     ],
 )
@@ -170,52 +237,12 @@ def test_errors_are_reported_in_one_line(
     assert told in err
 
 
-@given(st.lists(st.binary().filter(lambda line: b"\n" not in line)), st.integers(1, 9))
-def test_lines_are_reassembled_from_chunks_of_any_size(lines: list[bytes], size: int) -> None:
-    text = b"".join(line + b"\n" for line in lines)
-    reader = LineReader(None, b"", (), as_json=False)
-    found = [sent for at in range(0, len(text), size) for sent in reader.take(text[at : at + size])]
-    assert [*found, *reader.rest()] == [Sent(None, line, ()) for line in lines]
-
-
-def test_waiting_for_input_does_not_block_the_event_loop() -> None:
-    """If it did, Ctrl-C would have no effect."""
-
-    async def scenario() -> None:
-        chunks = input_chunks(reading)
-        for number in range(5):
-            os.write(writing, b"line %d" % number)
-            assert await anext(chunks) == b"line %d" % number
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(anext(chunks), 0.05)
-
-    reading, writing = os.pipe()
-    rescue = threading.Timer(5, os.write, (writing, b"too late"))
-    rescue.start()
-    try:
-        asyncio.run(scenario())
-    finally:
-        rescue.cancel()
-        os.close(reading)
-        os.close(writing)
-
-
-bytes_or_none = st.none() | st.binary()
-
-
-@given(bytes_or_none, bytes_or_none, st.lists(st.tuples(st.text(), bytes_or_none)))
-def test_a_record_survives_a_json_round_trip(
-    key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
-) -> None:
-    line = json_line(Record("t", 0, 0, 0, key, value, tuple(headers)))
-    (sent,) = LineReader(None, b"", (), as_json=True).take(line + b"\n")
-    assert sent == Sent(key, value, tuple(headers))
-
-
-def test_control_characters_are_escaped_on_a_terminal() -> None:
-    line = shown_line(Record("t", 0, 7, 0, b"\x1b[2J", b"a\nb\x07", ()))
-    assert rb"\x1b[2J" in line
-    assert rb"a\nb\x07" in line
+@pytest.mark.parametrize("line", [shown_line, json_line, formatted("{key}{value}{headers}", is_for_terminal=True)])
+def test_control_characters_are_escaped_on_a_terminal(line: Callable[[Record], bytes]) -> None:
+    odd = "a\x1b]0;title\x07\n\x9b\x7f\u2028"
+    shown = line(Record("t", 0, 7, 0, odd.encode(), odd.encode(), ((odd, odd.encode()), ("\udcff", None)))).decode()
+    assert shown.count("]0;title") == 4
+    assert click.unstyle(shown).isprintable()
 
 
 def test_long_input_shows_its_progress_on_a_terminal(broker: Broker) -> None:

@@ -4,26 +4,39 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import AsyncIterator, Coroutine, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
-from walrusmq.cli.commands import Failed, Option, command
+from walrusmq.cli.commands import Failed, Option, command, report
 from walrusmq.cli.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.moments import parse_moment
-from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line, shown_line, value_line
+from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line
+from walrusmq.cli.record_output import Printer, is_terminal, usual_line
 from walrusmq.cli.topics import existing
 
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from walrusmq.client import Admin, Consumer, Record, TopicPartition
+    from walrusmq.client import Admin, Consumer, TopicPartition
+    from walrusmq.client.admin import Segment
 
-LEADER_CHECK_S = 0.5
+CHECK_INTERVAL_S = 0.5
+"""How often to look after the leaders, the output's reader and the commits."""
+END_CHECK_S = 0.05
+"""A partition can reach its end without a record, because markers of transactions have offsets too."""
+COMMIT_INTERVAL_S = 5.0
+STUCK_AFTER_S = 2.0
+"""After this long without a record from a partition, ask whether the nodes that have the next one are up."""
+UNREACHABLE_TIMEOUT_MS = 30_000
+"""How long a command that should end waits for brokers that it can't reach."""
+LEAVING_READER_S = 0.1
+"""How long a program such as ``head`` may take to exit after its last read."""
+MAX_OFFSET = 2**63 - 1
+FIRST_WORDS, END_WORDS = ("beginning", "start", "earliest", "oldest"), ("end", "latest", "newest")
 BEGIN, OUTPUT = "Where to begin", "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
@@ -34,6 +47,13 @@ EXAMPLES = """
 """
 
 
+class Start(NamedTuple):
+    """Where to begin in each partition: not before an offset, and at most this many records before the end."""
+
+    offset: int | None = None
+    last: int | None = None
+
+
 def _since(_: click.Context, __: click.Parameter, text: str | None) -> datetime | None:
     try:
         return None if text is None else parse_moment(text)
@@ -41,9 +61,20 @@ def _since(_: click.Context, __: click.Parameter, text: str | None) -> datetime 
         raise click.BadParameter(str(error)) from None
 
 
+def _start(_: click.Context, __: click.Parameter, text: str | None) -> Start | None:
+    if text is None:
+        return None
+    if (word := text.strip().lower()) in FIRST_WORDS + END_WORDS:
+        return Start() if word in FIRST_WORDS else Start(last=0)
+    with contextlib.suppress(ValueError):
+        if abs(number := int(text)) <= MAX_OFFSET:
+            return Start(offset=number) if number >= 0 else Start(last=-number)
+    raise click.BadParameter(f"{text!r} isn't an offset, beginning or end: for a time, use --since")
+
+
 def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line | None:
     try:
-        return None if template is None else formatted(template)
+        return None if template is None else formatted(template, is_for_terminal=is_terminal())
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
 
@@ -53,12 +84,20 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
 @click.option("-g", "--group", help="Read as a member of this consumer group, and commit what was printed.")
+@click.option("--from-beginning", cls=Option, section=BEGIN, is_flag=True, help="The default.")
 @click.option("--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Such as {MOMENTS}.")
 @click.option(
     "--last", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="The last N per partition."
 )
 @click.option(
-    "--offset", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="This offset in each partition."
+    "-o",
+    "--offset",
+    "start",
+    cls=Option,
+    section=BEGIN,
+    callback=_start,
+    metavar="N",
+    help="This offset in each partition, or beginning, or end.",
 )
 @click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
 @click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
@@ -68,7 +107,7 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     cls=Option,
     section=OUTPUT,
     callback=_line,
-    help=f"A template. Put fields in braces: {', '.join(FIELDS)}.",
+    help=f"A template. Put fields in braces: {', '.join(FIELDS)}. kcat's %k and %s work too.",
 )
 @bootstrap_option
 async def consume(
@@ -76,9 +115,10 @@ async def consume(
     follow: bool,
     most: int | None,
     group: str | None,
+    from_beginning: bool,
     since: datetime | None,
     last: int | None,
-    offset: int | None,
+    start: Start | None,
     partition: int | None,
     line: Line | None,
     template: Line | None,
@@ -88,50 +128,57 @@ async def consume(
 
     A terminal gets partition, offset, key, value and headers. A pipe gets the values.
     """
-    from walrusmq.client import Admin, Consumer
+    from walrusmq.client import Admin
     from walrusmq.client.assignors import ASSIGNORS
 
-    if group is not None and (partition is not None or last is not None or offset is not None or since is not None):
+    if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
+        raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
+    if group is not None and (partition is not None or last is not None or start is not None or since is not None):
         raise click.UsageError("a group resumes from its committed offsets: `walrusmq groups reset` moves them")
-    line = template or line or usual_line()
-    # A member offers every assignor, so that one matches those of the other members.
-    how: dict[str, Any] = {} if group is None else {"group": group, "assignors": tuple(ASSIGNORS)}
-    subscribed = () if group is None else topics
+    starts = [name for name, given in (("--since", since), ("--last", last), ("--offset", start)) if given is not None]
+    if from_beginning and starts:
+        raise click.UsageError(f"choose one: --from-beginning or {starts[0]}")
+    if len(starts) > 1:
+        click.echo(f"With {' and '.join(starts)}, each partition begins at whichever comes last.", err=True)
+    start = start or Start()
+    if last is not None and (start.last is None or last < start.last):
+        start = start._replace(last=last)
+    printer = Printer(template or line or usual_line(), group)
+    settings: dict[str, Any] = {"auto_offset_reset": since or "earliest"}
+    if group is not None:  # a member offers every assignor, so that one matches those of the other members
+        settings["assignors"] = tuple(ASSIGNORS)
+    if not follow:
+        settings["unreachable_timeout_ms"] = UNREACHABLE_TIMEOUT_MS
     async with Admin(bootstrap) as admin:
-        partitions = Partitions(admin, topics, partition, last, offset)
+        partitions = Partitions(admin, topics, partition, start)
         await partitions.refresh()
         if group is not None and partitions.offline and not follow:
             raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
-        async with Consumer(bootstrap, *subscribed, auto_offset_reset=since or "earliest", **how) as consumer:
-            try:
-                if group is None:
-                    await partitions.assign(consumer)
-                async with _running(_print(consumer, line, follow, most)) as printing:
-                    while follow and group is None and partitions.offline and await _still_runs(printing):
-                        await partitions.refresh()
-                        await partitions.assign(consumer)
-                    await printing
-            except asyncio.CancelledError:  # Ctrl-C is the normal way to stop: commit what was printed
-                if (task := asyncio.current_task()) is not None:
-                    task.uncancel()
-    return FAILED if partitions.offline and group is None and not follow else 0
-
-
-def usual_line() -> Line:
-    """The default output format."""
-    return shown_line if sys.stdout.isatty() else value_line
+        try:
+            async with printer.consuming(bootstrap, *(() if group is None else topics), **settings) as consumer:
+                reading = Reading(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
+                await reading.run(most)
+        except BrokenPipeError:
+            if group is not None and printer.output.written_bytes:
+                report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
+            raise
+    return FAILED if partitions.is_incomplete and not follow else 0
 
 
 class Partitions:
-    """The partitions to read. One whose leader is down doesn't hold up the others."""
+    """The partitions to read. One that can't be read doesn't hold up the others."""
 
-    def __init__(
-        self, admin: Admin, topics: Sequence[str], number: int | None, last: int | None, offset: int | None
-    ) -> None:
-        self._admin, self._topics, self._number = admin, topics, number
-        self._last, self._offset = last, offset
+    def __init__(self, admin: Admin, topics: Sequence[str], number: int | None, start: Start) -> None:
+        self._admin, self._topics, self._number, self._start = admin, topics, number, start
         self._online: set[TopicPartition] = set()
         self.offline: set[TopicPartition] = set()
+        self._reported: set[tuple[TopicPartition, int]] = set()
+        """The segments that can't be read, by their numbers."""
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether records were reported that can't be read."""
+        return bool(self.offline or self._reported)
 
     async def refresh(self) -> None:
         """Look up the leaders, and report those that are down. Raises Failed for an unknown topic or partition."""
@@ -147,7 +194,7 @@ class Partitions:
             raise Failed(f"there is no partition {self._number}: `walrusmq topics describe` shows them")
         offline = {where for where, leader in leaders.items() if leader < 0}
         if names := ", ".join(map(str, sorted(offline - self.offline))):
-            click.echo(f"walrusmq consume: can't read {names}: the leader is down (see `walrusmq nodes`)", err=True)
+            report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
         self._online, self.offline = leaders.keys() - offline, offline
 
     async def assign(self, consumer: Consumer) -> None:
@@ -160,17 +207,138 @@ class Partitions:
                     adding.result()
 
     async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
-        ends: dict[TopicPartition, int] = {}
-        if self._last is not None:
-            for topic in {where.topic for where in new}:
-                numbers = [where.partition for where in new if where.topic == topic]
-                ends |= await self._admin.find_offsets(topic, partitions=numbers)
-        await consumer.assign(consumer.assignment() | new)
-        for where in new:
-            if self._offset is not None:
-                consumer.seek(where, self._offset)
-            if self._last is not None:
-                consumer.seek(where, max(consumer.position(where) or 0, ends[where] - self._last))
+        offset, last = self._start
+        ends = {} if self._start == Start() else await consumer.end_offsets(new)
+        old = consumer.assignment()
+        if offset is not None and not old and offset > (end := max(ends.values())):
+            raise Failed(f"there is no offset {offset}: the end is at offset {end}")
+        await consumer.assign(old | new)
+        for where, end in ends.items():
+            first = consumer.position(where) or 0
+            if offset is not None and offset < first:
+                click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
+            consumer.seek(where, max(first, min(offset or 0, end), 0 if last is None else end - last))
+
+    async def unreadable(self, positions: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
+        """Report the partitions whose next record is only on nodes that are down. Returns where those records end."""
+        from walrusmq.client import TopicPartition
+
+        alive = {node.node_id for node in (await self._admin.describe_cluster()).nodes}
+        ends = {}
+        for topic in {where.topic for where in positions}:
+            for segment in await self._admin.describe_segments(topic):
+                where, end = TopicPartition(topic, segment.partition), segment.end_offset
+                is_next = end is not None and segment.first_offset <= positions.get(where, -1) < end
+                if end is not None and is_next and alive.isdisjoint(segment.nodes):
+                    self._report(where, positions[where], end, segment)
+                    ends[where] = end
+        return ends
+
+    def _report(self, where: TopicPartition, first: int, end: int, segment: Segment) -> None:
+        if (where, segment.number) not in self._reported:
+            self._reported.add((where, segment.number))
+            offsets = f"offset {first}" if end == first + 1 else f"offsets {first} to {end - 1}"
+            nodes = " and ".join(f"node {node}" for node in segment.nodes)
+            verb = "is" if len(segment.nodes) == 1 else "are"
+            report(Failed(f"can't read {offsets} of {where}: {nodes} {verb} down (see `walrusmq nodes`)"))
+
+
+class Reading:
+    """One run of the command: a task prints the records, while the caller's task looks after everything else."""
+
+    def __init__(
+        self, consumer: Consumer, printer: Printer, partitions: Partitions, *, follows: bool, is_in_group: bool
+    ) -> None:
+        self._consumer, self._printer, self._partitions = consumer, printer, partitions
+        self._follows, self._is_in_group = follows, is_in_group
+        self._ends: dict[TopicPartition, int] = {}
+        """Without --follow: where each unfinished partition ends."""
+        self._positions: dict[TopicPartition, int] = {}
+        """The positions at the last check for partitions that are stuck."""
+
+    async def run(self, most: int | None) -> None:
+        """Print up to this many records."""
+        try:
+            if not self._is_in_group:
+                await self._partitions.assign(self._consumer)
+            if not self._follows:
+                self._ends = await self._consumer.end_offsets(self._consumer.assignment())
+            async with _running(self._print(most)) as printing, _running(self._look_after()) as looking:
+                done, _ = await asyncio.wait([printing, looking], return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    task.result()
+        except asyncio.CancelledError:
+            if not self._follows:
+                raise
+            if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
+                current.uncancel()
+            return
+        if self._is_in_group and most is None and self._printer.output.written_bytes:
+            await self._printer.output.wait_for_reader()
+            self._printer.output.check_reader(LEAVING_READER_S)
+
+    async def _print(self, left: int | None) -> None:
+        consumer = self._consumer
+        timeout_s = CHECK_INTERVAL_S if self._follows else END_CHECK_S
+        while left != 0 and (self._follows or self._has_more()):
+            for where, records in (await consumer.getmany(timeout_ms=timeout_s * 1000, max_records=left)).items():
+                wanted = records
+                if not self._follows and records[-1].offset >= (end := self._ends.get(where, 0)):
+                    wanted = [record for record in records if record.offset < end]
+                    consumer.seek(where, records[len(wanted)].offset)
+                    consumer.pause(where)
+                await self._printer.print(wanted)
+                left = None if left is None else left - len(wanted)
+
+    def _has_more(self) -> bool:
+        """Whether a partition is unfinished. One that has gone to another member is that member's job."""
+        assigned = self._consumer.assignment()
+        return any(
+            where in assigned and ((position := self._consumer.position(where)) is None or position < end)
+            for where, end in self._ends.items()
+        )
+
+    async def _look_after(self) -> None:
+        from walrusmq.client import ClientError
+
+        loop = asyncio.get_running_loop()
+        committed_at = checked_at = loop.time()
+        can_check = True
+        while True:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            self._printer.output.check_reader()
+            if loop.time() - committed_at >= COMMIT_INTERVAL_S:
+                await self._printer.commit()
+                committed_at = loop.time()
+            if self._follows and not self._is_in_group and self._partitions.offline:
+                await self._partitions.refresh()
+                await self._partitions.assign(self._consumer)
+            if can_check and loop.time() - checked_at >= STUCK_AFTER_S:
+                try:
+                    await self._check_stuck()
+                except ClientError as error:
+                    # Other brokers may refuse the question. The consumer reports an outage, and gives up in the end.
+                    can_check = error.is_retriable
+                checked_at = loop.time()
+
+    async def _check_stuck(self) -> None:
+        """Report records that can't be read. Without --follow, go on without them. A group may never skip any."""
+        consumer, before = self._consumer, self._positions
+        self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
+        stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
+        if not self._follows:
+            stuck = {where: at for where, at in stuck.items() if at < self._ends.get(where, 0)}
+        if not stuck or self._printer.output.is_writing:
+            return
+        for where, end in (await self._partitions.unreadable(stuck)).items():
+            if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:
+                continue
+            if self._is_in_group:
+                del self._ends[where]
+                consumer.pause(where)
+            else:
+                consumer.seek(where, end)
+                self._positions[where] = end
 
 
 @contextlib.asynccontextmanager
@@ -182,29 +350,10 @@ async def _running(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Tas
     finally:
         task.cancel()
         await asyncio.wait([task])
+        if not task.cancelled():
+            task.exception()  # the block has its own outcome, and asyncio would log this one
 
 
 async def _still_runs(task: asyncio.Task[None]) -> bool:
-    await asyncio.wait([task], timeout=LEADER_CHECK_S)
+    await asyncio.wait([task], timeout=CHECK_INTERVAL_S)
     return not task.done()
-
-
-async def _print(consumer: Consumer, line: Line, follow: bool, most: int | None) -> None:
-    out, left = sys.stdout.buffer, most
-    is_watched = follow or out.isatty()
-    async for records in _batches(consumer, follow, one_by_one=most is not None):
-        for record in records:
-            out.write(line(record) + b"\n")
-        if is_watched:
-            out.flush()
-        if left is not None and (left := left - len(records)) <= 0:
-            return
-
-
-async def _batches(consumer: Consumer, follow: bool, *, one_by_one: bool) -> AsyncIterator[Sequence[Record]]:
-    if follow:
-        async for records in consumer.batches(1 if one_by_one else None):
-            yield records
-    else:
-        async for record in consumer.read(until="end"):
-            yield (record,)

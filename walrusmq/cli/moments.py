@@ -1,22 +1,66 @@
-"""Times as people write them: ``10m``, ``2026-01-31``, ``2026-01-31T12:00``."""
+"""Times as people write them: ``1h30m``, ``21:00``, ``yesterday``, ``2026-01-31T12:00``, or a record's timestamp."""
 
 from __future__ import annotations
 
-import datetime
 import re
+from datetime import UTC, datetime, time, timedelta
 
-UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
-EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
+EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
-EXAMPLES = "10m, 2h, 3d or 2026-01-31T12:00"
+EXAMPLES = "10m, 1h30m, 21:00, yesterday or 2026-01-31T12:00"
+MAX_CHARACTERS = 100
+"""No time is longer. This bounds the work of the regular expressions."""
+DAYS_AGO = {"today": 0, "yesterday": 1}
+MS_PER_UNIT_BY_DIGITS = {10: 1000, 12: 1, 13: 1}
+"""Since 2001, a timestamp has 10 digits in seconds, and 13 in ms. Eight digits are a date: 20260131."""
+
+_CLOCK = re.compile(r"(?:(today|yesterday) ?)?(?:([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?))?", re.IGNORECASE)
+_DAY_AND_MONTH = re.compile(r"[0-9]{1,2}[./-][0-9]{1,2}[./-][0-9]{2}")
 
 
-def parse_moment(text: str) -> datetime.datetime:
+def parse_moment(text: str, now: datetime | None = None) -> datetime:
     """Read a time, or how long ago it was. A time without a zone is local. Raises ValueError."""
+    from walrusmq.broker.settings.typed_values import WrongValue
+
+    words = " ".join(text.split())
+    cause = ""
     try:
-        if match := re.fullmatch(r"(\d{1,9})([smhdw])", text):
-            age = datetime.timedelta(**{UNITS[match[2]]: int(match[1])})
-            return max(datetime.datetime.now(datetime.UTC) - age, EPOCH)
-        return max(datetime.datetime.fromisoformat(text).astimezone(), EPOCH)
+        if 0 < len(words) <= MAX_CHARACTERS:
+            return max(_moment(words, now or datetime.now(UTC)), EPOCH)
+    except WrongValue as error:
+        cause = f" ({error})"
     except (ValueError, OverflowError):
-        raise ValueError(f"{text!r} isn't a time like {EXAMPLES}") from None
+        pass
+    raise ValueError(f"{text[:MAX_CHARACTERS]!r} isn't a time like {EXAMPLES}{cause}")
+
+
+def _moment(text: str, now: datetime) -> datetime:
+    from walrusmq.broker.settings.typed_values import WrongValue, parse_duration
+
+    if text.lower() == "now":
+        return now
+    if text == "0":
+        return EPOCH
+    if clock := _CLOCK.fullmatch(text):
+        return _on_a_recent_day(clock[1], time.fromisoformat(f"{clock[2]:0>2}{clock[3]}") if clock[2] else time(), now)
+    if text.isdecimal() and len(text) != len("20260131"):
+        if len(text) not in MS_PER_UNIT_BY_DIGITS:
+            raise WrongValue("a number needs a unit, unless it is a timestamp in ms or seconds since 1970")
+        return EPOCH + timedelta(milliseconds=int(text) * MS_PER_UNIT_BY_DIGITS[len(text)])
+    if _DAY_AND_MONTH.match(text):
+        raise WrongValue("countries differ in the order of day and month: begin with the year")
+    if text[-1].isalpha() and ":" not in text:
+        age = text.removeprefix("-").removesuffix(" ago")
+        return now - timedelta(milliseconds=parse_duration(age))
+    return datetime.fromisoformat(text.upper().replace(" UTC", "Z")).astimezone()
+
+
+def _on_a_recent_day(day: str | None, clock: time, now: datetime) -> datetime:
+    """A time of day without a day means the last time that the clock showed it."""
+
+    def days_ago(days: int) -> datetime:
+        return datetime.combine(now.astimezone().date() - timedelta(days), clock).astimezone()
+
+    if day is not None:
+        return days_ago(DAYS_AGO[day.lower()])
+    return days_ago(0 if days_ago(0) <= now else 1)

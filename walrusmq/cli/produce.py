@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
 import stat
 import sys
-from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import TYPE_CHECKING, BinaryIO, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, show_result
-from walrusmq.cli.record_lines import from_json
+from walrusmq.cli.deliveries import Deliveries, sending
+from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, Sent
+from walrusmq.cli.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
+from walrusmq.cli.record_lines import unescaped
 
 if TYPE_CHECKING:
     from rich.progress import Progress
 
-    from walrusmq.client import Delivery, Producer
+    from walrusmq.client import Admin
 
 EXAMPLES = """
     walrusmq produce orders 'first order'              # one record
@@ -30,39 +32,33 @@ EXAMPLES = """
     walrusmq consume orders --json | walrusmq produce copy --json
 """
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-CHUNK_BYTES = 256 << 10
-MAX_LINE_BYTES = 64 << 20
-"""Longer than any broker accepts."""
-
-Headers = tuple[tuple[str, bytes | None], ...]
-
-
-class Sent(NamedTuple):
-    """A record to send."""
-
-    key: bytes | None
-    value: bytes | None
-    headers: Headers
+MAX_NEW_PARTITIONS = 1000
+"""A new topic grows to this size for a dump. A higher number is more likely a mistake."""
+CREATION_CHECK_S = 0.1
 
 
 def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Headers:
     pairs = [text.partition("=") for text in texts]
     if wrong := [name for name, equals, _ in pairs if not equals]:
         raise click.BadParameter(f"{wrong[0]!r} should look like name=value")
-    return tuple((name, value.encode()) for name, _, value in pairs)
+    return tuple((name, os.fsencode(value)) for name, _, value in pairs)
 
 
 @command("produce", examples=EXAMPLES)
 @click.argument("topic")
 @click.argument("values", metavar="[VALUE]...", nargs=-1)
 @click.option("-k", "--key", help="The key for every record.")
-@click.option("-K", "--key-separator", metavar="TEXT", help="Split each line into key and value at this text.")
+@click.option("-K", "--key-separator", metavar="TEXT", help=r"Split each line into key and value here. \t is a tab.")
 @click.option("-H", "--header", "headers", multiple=True, callback=_headers, metavar="NAME=VALUE", help="A header.")
 @click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: chosen by key.")
 @click.option("--file", type=click.File("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
-@click.option("--json", "as_json", is_flag=True, help="Read the lines of `consume --json`, and print JSON.")
-@click.option("--compression", type=click.Choice(CODECS), default="lz4", help="Default: lz4.")
+@click.option("--json", "as_json", is_flag=True, help="Read a dump by `consume --json`, kcat or rpk, and print JSON.")
+@click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
+@click.option(
+    "--missing-value", type=click.Choice(("tombstone", "empty")), help="What a record without a value is in rpk's dump."
+)
+@click.option("--compression", type=click.Choice(CODECS, case_sensitive=False), default="lz4", help="Default: lz4.")
 @bootstrap_option
 async def produce(
     topic: str,
@@ -74,6 +70,8 @@ async def produce(
     file: BinaryIO | None,
     tombstone: bool,
     as_json: bool,
+    repartition: bool,
+    missing_value: str | None,
     compression: str,
     bootstrap: str,
 ) -> None:
@@ -81,51 +79,155 @@ async def produce(
 
     Values come from the arguments, from a file, or from standard input, one per line.
     """
-    from walrusmq.client import Producer
+    from walrusmq.client import Admin, Producer
     from walrusmq.protocol.records.compression import CodecMissing
 
-    if bool(values) + bool(file) + tombstone > 1:
+    sources = bool(values) + bool(file) + tombstone
+    if sources > 1:
         raise click.UsageError("choose one: values, --file or --tombstone")
     if key_separator and (key is not None or file or tombstone or (as_json and not values)):
         raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")
-    encoded_key = None if key is None else os.fsencode(key)
-    given = [_from_argument(value, encoded_key, key_separator, headers) for value in values]
+    if (repartition or missing_value) and (sources or not as_json):
+        raise click.UsageError("--repartition and --missing-value are for a dump: add --json, and pipe the dump in")
+    separator = unescaped(key_separator or "")
+    given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
-        given = [Sent(encoded_key, file.read() if file else None, headers)]
-    lines = LineReader(encoded_key, os.fsencode(key_separator or ""), headers, as_json=as_json)
+        given = [Sent(None, await _whole(file) if file else None)]
     try:
-        unstarted = Producer(bootstrap, compression_type=compression)
+        producer = Producer(bootstrap, compression_type=compression)
     except CodecMissing as error:
         raise Failed(str(error)) from None
-    async with unstarted as producer:
-        deliveries = Deliveries(producer, topic, partition)
-        if given:
-            for sent in given:
-                await deliveries.send(sent)
-        else:
-            if sys.stdin.isatty():
-                click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
-            with contextlib.closing(InputProgress()) as progress:
-                async for chunk in input_chunks(sys.stdin.fileno()):
-                    for sent in lines.take(chunk):
-                        await deliveries.send(sent)
-                    progress.advance(len(chunk), lines.count)
-            for sent in lines.rest():
-                await deliveries.send(sent)
-        await producer.flush()
-        deliveries.check()
+    defaults = Sent(None if key is None else os.fsencode(key), None, headers, partition)
+    async with Admin(bootstrap) as admin, sending(producer, topic, "value" if given else "line") as deliveries:
+        target = Target(admin, topic, defaults, keeps_partitions=not repartition)
+        for number, sent in enumerate(given, 1):
+            await target.prepare(0)
+            await deliveries.send(number, target.placed(sent))
+        if not given:
+            await _send_input(Syntax(topic, os.fsencode(separator), as_json, missing_value), target, deliveries)
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )
 
 
-def _from_argument(text: str, key: bytes | None, separator: str | None, headers: Headers) -> Sent:
+def _from_argument(text: str, separator: str) -> Sent:
     if not separator:
-        return Sent(key, os.fsencode(text), headers)
-    own_key, found, value = text.partition(separator)
+        return Sent(None, os.fsencode(text))
+    key, found, value = text.partition(separator)
     if not found:
         raise click.UsageError(f"{text!r} doesn't contain the --key-separator {separator!r}")
-    return Sent(os.fsencode(own_key), os.fsencode(value), headers)
+    return Sent(os.fsencode(key), os.fsencode(value))
+
+
+async def _whole(file: BinaryIO) -> bytes:
+    source, content = Input(file.fileno()), bytearray()
+    while chunk := await source.read():
+        content += chunk
+        if len(content) > MAX_RECORD_BYTES:
+            raise Failed(f"--file sends one record, and the file has more than {MAX_RECORD_BYTES >> 20} MiB")
+    return bytes(content)
+
+
+async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) -> None:
+    if sys.stdin is None:
+        raise Failed("there is no value to send, and standard input is closed")
+    if sys.stdin.isatty():
+        click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
+    source, lines, records = Input(sys.stdin.fileno()), LineReader(syntax), 0
+    needed = await source.check(syntax) if syntax.as_json or syntax.separator else 0
+    with contextlib.closing(InputProgress()) as progress:
+        while True:
+            chunk = await source.read(PAUSE_S)
+            deliveries.check()
+            if chunk is None:
+                continue
+            for number, sent in lines.take(chunk):
+                its_need = 0 if sent.partition is None else sent.partition + 1
+                if not records or its_need > needed:
+                    needed = max(needed, its_need)
+                    await target.prepare(needed)
+                await deliveries.send(number, target.placed(sent))
+                records += 1
+            if not chunk:
+                return
+            progress.advance(len(chunk), records)
+
+
+class Target:
+    """The topic that gets the records. ``defaults`` has the key, headers and partition that the options gave."""
+
+    def __init__(self, admin: Admin, topic: str, defaults: Sent, *, keeps_partitions: bool) -> None:
+        self._admin, self._topic, self._defaults = admin, topic, defaults
+        self._keeps_partitions = keeps_partitions and defaults.partition is None
+        self._partitions = 0
+        self._is_new = False
+        self._is_too_small = False
+        self._places_all_by_key = False
+
+    async def prepare(self, needed: int) -> None:
+        """Call this before the first record, and when a dump turns out to need more partitions. Raises Failed."""
+        topic, is_first = self._topic, not self._partitions
+        needed = needed if self._keeps_partitions else 0
+        if is_first:
+            self._partitions = await self._count_partitions()
+        if not self._partitions:
+            self._partitions, self._is_new = await self._create(), True
+        is_growing = self._is_new and self._partitions < needed <= MAX_NEW_PARTITIONS
+        if is_growing:
+            await self._admin.add_partitions(topic, needed)
+            self._partitions = needed
+        size = count(self._partitions, "partition")
+        if self._is_new and (is_first or is_growing):
+            click.echo(f"created topic {topic} with {size}" if is_first else f"{topic} now has {size}", err=True)
+        if (self._defaults.partition or 0) >= self._partitions:
+            raise Failed(f"there is no partition {self._defaults.partition}: {topic} has {size}, numbered from 0")
+        if needed > self._partitions and not self._is_too_small:
+            self._is_too_small, self._places_all_by_key = True, is_first
+            click.echo(
+                f"{topic} has {size}, but the dump has at least {needed:,}, so "
+                f"{'all records' if is_first else 'the records of the others'} are placed by key. "
+                f"For an exact copy, use a new topic, or one with as many partitions.",
+                err=True,
+            )
+
+    def placed(self, sent: Sent) -> Sent:
+        """The record with the options applied, and with a partition that exists or None."""
+        key = self._defaults.key if sent.key is None else sent.key
+        partition = sent.partition
+        if partition is None or not self._keeps_partitions:
+            partition = self._defaults.partition
+        elif self._places_all_by_key or partition >= self._partitions:
+            partition = partition % self._partitions if key is None else None  # keyless records keep their order
+        return Sent(key, sent.value, sent.headers or self._defaults.headers, partition, sent.timestamp_ms)
+
+    async def _count_partitions(self) -> int:
+        """0 if the topic doesn't exist, or is being created."""
+        from walrusmq.client import BrokerError
+
+        try:
+            return len((await self._admin.describe_topics(self._topic))[0].partitions)
+        except BrokerError as error:
+            if not error.is_retriable:
+                raise
+            return 0
+
+    async def _create(self) -> int:
+        """Ask as a producer does, so that the broker's auto.create.topics.enable decides."""
+        from walrusmq.client import BrokerError
+        from walrusmq.client.cluster import CREATION_TIMEOUT_S
+        from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+
+        topics, loop = [MetadataRequestTopic(name=self._topic)], asyncio.get_running_loop()
+        deadline = loop.time() + CREATION_TIMEOUT_S
+        while loop.time() < deadline:
+            response = await self._admin.ask(MetadataRequest(topics=topics, allow_auto_topic_creation=True))
+            if partitions := len(response.topics[0].partitions):
+                return partitions
+            code = response.topics[0].error_code
+            if code and not (error := BrokerError(code, f"creating topic {self._topic}")).is_retriable:
+                raise error
+            await asyncio.sleep(CREATION_CHECK_S)
+        raise Failed(f"there is no topic {self._topic}, and the broker didn't create it: use `walrusmq topics create`")
 
 
 class InputProgress:
@@ -159,96 +261,3 @@ class InputProgress:
         bar.add_task("", total=source.st_size if stat.S_ISREG(source.st_mode) else None)
         bar.start()
         return bar
-
-
-class Deliveries:
-    """Sends records without waiting for each, and remembers the first that fails."""
-
-    def __init__(self, producer: Producer, topic: str, partition: int | None) -> None:
-        self.count = 0
-        self._producer, self._topic, self._partition = producer, topic, partition
-        self._problem: BaseException | None = None
-
-    async def send(self, sent: Sent) -> None:
-        """Enqueue a record. Raises the error of an earlier record that failed."""
-        self.check()
-        delivery = await self._producer.enqueue(
-            self._topic, sent.value, key=sent.key, headers=sent.headers, partition=self._partition
-        )
-        delivery.add_done_callback(self._delivered)
-
-    def check(self) -> None:
-        """Raise the first delivery error, if there is one."""
-        if self._problem is not None:
-            raise self._problem
-
-    def _delivered(self, delivery: Delivery) -> None:
-        if (problem := delivery.exception()) is None:
-            self.count += 1
-        else:
-            self._problem = self._problem or problem
-
-
-class LineReader:
-    """Cuts input into lines, and makes each a record."""
-
-    def __init__(self, key: bytes | None, separator: bytes, headers: Headers, *, as_json: bool) -> None:
-        self._key, self._separator, self._headers, self._as_json = key, separator, headers, as_json
-        self._begun = b""
-        self.count = 0
-
-    def take(self, chunk: bytes) -> Iterator[Sent]:
-        """Yield a record for each complete line. Raises Failed."""
-        *lines, self._begun = (self._begun + chunk).split(b"\n")
-        if len(self._begun) > MAX_LINE_BYTES:
-            raise Failed(f"line {self.count + len(lines) + 1} is longer than {MAX_LINE_BYTES >> 20} MiB")
-        yield from map(self._record, lines)
-
-    def rest(self) -> Iterator[Sent]:
-        """Yield the last line if it has no newline."""
-        if self._begun:
-            yield self._record(self._begun)
-
-    def _record(self, line: bytes) -> Sent:
-        self.count += 1
-        if self._as_json:
-            return self._from_json(line)
-        if not self._separator:
-            return Sent(self._key, line, self._headers)
-        key, found, value = line.partition(self._separator)
-        if not found:
-            separator = os.fsdecode(self._separator)
-            raise Failed(f"line {self.count} has no {separator!r} after a key. The lines before it were sent.")
-        return Sent(key, value, self._headers)
-
-    def _from_json(self, line: bytes) -> Sent:
-        try:
-            fields = json.loads(line)
-            headers = tuple((str(each["name"]), from_json(each, "value")) for each in fields.get("headers", ()))
-            key = from_json(fields, "key")
-            return Sent(self._key if key is None else key, from_json(fields, "value"), headers or self._headers)
-        except (ValueError, TypeError, KeyError, AttributeError):
-            raise Failed(f'line {self.count} isn\'t like {{"key": "k", "value": "v"}}') from None
-
-
-async def input_chunks(descriptor: int) -> AsyncIterator[bytes]:
-    """Yield input as it arrives. This avoids a thread, which Ctrl-C couldn't interrupt."""
-    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
-
-    def wake() -> None:
-        loop.remove_reader(descriptor)  # or it would be called again before the read, and the next read would block
-        is_readable.set()
-
-    try:
-        while True:
-            is_readable.clear()
-            try:
-                loop.add_reader(descriptor, wake)
-            except PermissionError:  # regular files are always readable, and can't be polled
-                is_readable.set()
-            await is_readable.wait()
-            if not (chunk := os.read(descriptor, CHUNK_BYTES)):
-                return
-            yield chunk
-    finally:
-        loop.remove_reader(descriptor)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import sys
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 
@@ -13,8 +12,11 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, show_result
-from walrusmq.cli.consume import usual_line
+from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
+from walrusmq.cli.deliveries import sending
+from walrusmq.cli.record_dumps import Sent
 from walrusmq.cli.record_lines import json_line
+from walrusmq.cli.record_output import Printer, usual_line
 from walrusmq.cli.topics import existing
 
 if TYPE_CHECKING:
@@ -56,8 +58,9 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:  # the broker would create the topic
         await existing(admin, topic)
-    async with Producer(bootstrap) as producer:
-        sent = await producer.send(topic, os.fsencode(value))
+    async with sending(Producer(bootstrap), topic, "value") as deliveries:
+        delivery = await deliveries.send(1, Sent(None, os.fsencode(value)))
+    sent = delivery.result()
     show_result(as_json, {"topic": topic, "partition": sent.partition, "offset": sent.offset}, "OK")
 
 
@@ -69,28 +72,30 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
 async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
     """Print the next entry of a topic.
 
-    All readers share a cursor on the broker, so each entry is printed once. The exit code is 1 if no entry is left. The
-    cursor is a consumer group, so `walrusmq groups reset` moves it.
+    All readers share a cursor on the broker, so each entry is printed once. An entry that can't be printed stays in
+    the queue. The exit code is 1 if no entry is left. The cursor is a consumer group, so `walrusmq groups reset` moves
+    it.
     """
-    from walrusmq.client import Admin, Consumer
+    from walrusmq.client import Admin
 
     async with Admin(bootstrap) as admin:
         await existing(admin, topic)
-    line = json_line if as_json else usual_line()
+    printer = Printer(json_line if as_json else usual_line(), cursor)
     has_turn = asyncio.Event()
 
     def take_turn(partitions: Collection[TopicPartition]) -> None:
         if partitions:
             has_turn.set()
 
-    async with Consumer(bootstrap, topic, group=cursor, enable_auto_commit=False, on_assigned=take_turn) as consumer:
+    async with printer.consuming(
+        bootstrap, topic, on_assigned=take_turn, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS
+    ) as consumer:
         try:
             await asyncio.wait_for(has_turn.wait(), TURN_TIMEOUT_S)
         except TimeoutError:
             raise Failed(f"other readers have held {topic} for {TURN_TIMEOUT_S:.0f} s: try again") from None
         async for record in consumer.read(until="end"):
-            await consumer.commit()
-            sys.stdout.buffer.write(line(record) + b"\n")
+            await printer.print([record])
             return 0
     click.echo("EMPTY", err=True)
     return FAILED

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -20,8 +21,24 @@ Line = Callable[["Record"], bytes]
 
 FIELDS = ("topic", "partition", "offset", "timestamp", "time", "key", "value", "headers")
 """The fields that a format can use."""
+PERCENT_FIELDS = {
+    "t": "topic",
+    "p": "partition",
+    "o": "offset",
+    "T": "timestamp",
+    "k": "key",
+    "s": "value",
+    "v": "value",
+    "h": "headers",
+}
+"""The same fields in kcat's formats. ``%v`` is rpk's."""
 BASE64 = "_base64"
 """The suffix of a JSON field whose bytes aren't text."""
+
+_FIELD = re.compile(r"\{(?:" + "|".join(FIELDS) + r")\b")
+_PERCENT = re.compile(r"%([A-Za-z%])")
+_LEFT_BY_JSON = re.compile("[\x7f-\x9f\u2028\u2029]")
+"""JSON may hold these unescaped, but terminals obey them, or programs take them for the end of a line."""
 
 
 def value_line(record: Record) -> bytes:
@@ -52,31 +69,55 @@ def json_line(record: Record) -> bytes:
         **_as_json("value", record.value),
     }
     if record.headers:
-        fields["headers"] = [{"name": name, **_as_json("value", value)} for name, value in record.headers]
-    return json.dumps(fields, ensure_ascii=False).encode()
+        fields["headers"] = [
+            {**_as_json("name", _name_bytes(name)), **_as_json("value", value)} for name, value in record.headers
+        ]
+    line = json.dumps(fields, ensure_ascii=False)
+    if not line.isascii() or "\x7f" in line:
+        line = _LEFT_BY_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+    return line.encode()
 
 
-def formatted(template: str) -> Line:
-    r"""Lines in a format such as ``{offset}\t{key}``. Raises ValueError."""
-    template = template.replace("\\t", "\t").replace("\\n", "\n")
+def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
+    r"""Lines in a format such as ``{offset}\t{key}``, or kcat's ``%o\t%k``. Raises ValueError, as each line may."""
+    from walrusmq.client.records import Record
+
+    if template == "json":
+        return json_line
+    braces = _with_braces(unescaped(template))
+    text = _visible if is_for_terminal else _text
 
     def line(record: Record) -> bytes:
         fields = {
             **record._asdict(),
-            "time": record.datetime.isoformat(timespec="milliseconds"),
-            "key": _text(record.key),
-            "value": _text(record.value),
+            "time": _time(record),
+            "key": text(record.key or b""),
+            "value": text(record.value or b""),
             "headers": _headers(record),
         }
-        return template.format_map(fields).encode("utf-8", "surrogateescape")
+        try:
+            return braces.format_map(fields).encode("utf-8", "surrogateescape")
+        except (LookupError, AttributeError, TypeError, ValueError, OverflowError, MemoryError):
+            raise ValueError(f"{template!r} isn't a format: put {', '.join(FIELDS)} in braces") from None
 
-    from walrusmq.client.records import Record
-
-    try:
-        line(Record("", 0, 0, 0, None, None))
-    except (KeyError, IndexError, AttributeError, ValueError):
-        raise ValueError(f"{template!r} isn't a format: put {', '.join(FIELDS)} in braces") from None
+    line(Record("", 0, 0, 0, None, None))
     return line
+
+
+def unescaped(text: str) -> str:
+    r"""Turn ``\t`` and ``\n`` into the characters, which are hard to type in a shell."""
+    return text.replace("\\t", "\t").replace("\\n", "\n")
+
+
+def _with_braces(template: str) -> str:
+    """Translate a format of kcat's. It spells out the newline that ours implies."""
+    letters = set(_PERCENT.findall(template)) - {"%"}
+    if not letters or _FIELD.search(template):
+        return template
+    if unknown := letters - PERCENT_FIELDS.keys():
+        raise ValueError(f"kcat's %{min(unknown)} has no equivalent here: put {', '.join(FIELDS)} in braces")
+    literal = template.removesuffix("\n").replace("{", "{{").replace("}", "}}")
+    return _PERCENT.sub(lambda found: "%" if found[1] == "%" else f"{{{PERCENT_FIELDS[found[1]]}}}", literal)
 
 
 def _as_json(name: str, value: bytes | None) -> dict[str, str | None]:
@@ -88,22 +129,23 @@ def _as_json(name: str, value: bytes | None) -> dict[str, str | None]:
         return {name + BASE64: base64.b64encode(value).decode()}
 
 
-def from_json(fields: dict[str, Any], name: str) -> bytes | None:
-    """The bytes of a field, as `json_line` writes it. Raises ValueError."""
-    if (encoded := fields.get(name + BASE64)) is not None:
-        return base64.b64decode(encoded, validate=True)
-    value = fields.get(name)
-    if value is None or isinstance(value, str):
-        return None if value is None else value.encode()
-    return json.dumps(value, ensure_ascii=False).encode()
+def _time(record: Record) -> str:
+    try:
+        return record.datetime.isoformat(timespec="milliseconds")
+    except (ValueError, OverflowError, OSError):  # a producer can choose a time after the year 9999
+        return str(record.timestamp)
 
 
 def _headers(record: Record) -> str:
-    return ",".join(f"{name}={_visible(value or b'')}" for name, value in record.headers)
+    return ",".join(f"{_visible(_name_bytes(name))}={_visible(value or b'')}" for name, value in record.headers)
 
 
-def _text(value: bytes | None) -> str:
-    return "" if value is None else value.decode("utf-8", "surrogateescape")
+def _name_bytes(name: str) -> bytes:
+    return name.encode("utf-8", "surrogateescape")
+
+
+def _text(value: bytes) -> str:
+    return value.decode("utf-8", "surrogateescape")
 
 
 def _visible(value: bytes) -> str:

@@ -1,0 +1,134 @@
+"""A command commits only the records that it has written out, however it ends."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+from confluent_kafka import Producer
+
+from walrusmq.blocking import Consumer
+from walrusmq.testing import Broker
+
+pytestmark = pytest.mark.slow
+
+PATIENCE_S = 60
+RECORDS = 3000
+LINE_BYTES = 100
+"""Together, several times what a pipe holds."""
+COMMIT_OFTEN = "import walrusmq.cli.consume as c; c.COMMIT_INTERVAL_S = 0; c.CHECK_INTERVAL_S = 0.02"
+linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full, or a pipe that tells its writer")
+
+
+@pytest.fixture(scope="module", autouse=True)
+def topics(broker: Broker) -> None:
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for topic, records in (("many", RECORDS), ("few", 10)):
+        broker.create_topic(topic)
+        for number in range(records):
+            producer.produce(topic, str(number).ljust(LINE_BYTES - 1))
+    assert producer.flush(PATIENCE_S) == 0
+
+
+@pytest.fixture
+def group(request: pytest.FixtureRequest) -> str:
+    return request.node.name
+
+
+@contextlib.contextmanager
+def running(broker: Broker, *words: str, before: str = "pass", stdout=subprocess.PIPE) -> Iterator[subprocess.Popen]:
+    code = f"{before}; import sys; from walrusmq.cli import main; sys.exit(main())"
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}
+    command = [sys.executable, "-c", code, *words, "--bootstrap", broker.bootstrap_servers]
+    with subprocess.Popen(command, stdout=stdout, stderr=subprocess.PIPE, env=environment, bufsize=0) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def committed(broker: Broker, group: str) -> int:
+    found = broker.groups.get(group)
+    return sum(found.offsets.values()) if found else 0
+
+
+def wait_for_output(process: subprocess.Popen) -> None:
+    assert select.select([process.stdout], [], [], PATIENCE_S)[0]
+
+
+@linux_only
+@pytest.mark.parametrize("words", [("consume", "few", "--group"), ("get", "few", "--cursor")], ids=["consume", "get"])
+@pytest.mark.parametrize("fault", ["closed", "unread", "full"])
+def test_nothing_is_committed_if_nothing_gets_out(broker: Broker, group: str, words: tuple, fault: str) -> None:
+    with (
+        open("/dev/full", "wb") as full,
+        running(broker, *words, group, stdout=full if fault == "full" else subprocess.PIPE) as process,
+    ):
+        if fault == "unread":
+            wait_for_output(process)
+        if fault != "full":
+            process.stdout.close()
+        assert process.wait(PATIENCE_S) == (1 if fault == "full" else 141)
+    assert committed(broker, group) == 0
+
+
+def test_a_disk_that_fills_up_commits_the_whole_lines_on_it(broker: Broker, group: str, tmp_path) -> None:
+    limit = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, ({LINE_BYTES * 7 + 50},) * 2)"
+    with (
+        (tmp_path / "out").open("wb") as file,
+        running(broker, "consume", "many", "-g", group, before=limit, stdout=file) as process,
+    ):
+        assert process.wait(PATIENCE_S) == 1
+    assert committed(broker, group) == (tmp_path / "out").read_bytes().count(b"\n") == 7
+
+
+@pytest.mark.parametrize(
+    "words", [["many"], ["few", "--follow"], ["few"]], ids=["much-is-left", "following", "all-was-read"]
+)
+def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, words: list[str]) -> None:
+    patient = "import walrusmq.cli.consume as c; c.LEAVING_READER_S = 60"
+    with running(broker, "consume", *words, "-g", group, before=patient) as process:
+        process.stdout.read(8192)
+        process.stdout.close()
+        assert process.wait(PATIENCE_S) == 141
+        assert b"--max" in process.stderr.read()
+    assert committed(broker, group) == 0
+
+
+@pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP], ids=lambda each: each.name)
+def test_a_signal_stops_a_blocked_command_and_commits_exactly_its_lines(broker: Broker, group: str, stop) -> None:
+    quick = "import walrusmq.cli.record_output as o; o.READER_TIMEOUT_S = 0.05"
+    with running(broker, "consume", "many", "-g", group, before=quick) as process:
+        wait_for_output(process)
+        process.send_signal(stop)
+        assert process.wait(PATIENCE_S) == 128 + stop
+        out = process.stdout.read()
+    assert 0 < committed(broker, group) * LINE_BYTES == len(out) < RECORDS * LINE_BYTES
+    assert not broker.groups[group].members
+
+
+@linux_only
+def test_commits_while_following_keep_behind_a_slow_reader(broker: Broker, group: str) -> None:
+    with running(broker, "consume", "many", "-g", group, "--follow", before=COMMIT_OFTEN) as process:
+        for lines in (1, 2, 3):
+            assert len(process.stdout.read(LINE_BYTES)) == LINE_BYTES
+            broker.wait_for(lambda lines=lines: committed(broker, group) >= lines, timeout=PATIENCE_S)
+            assert committed(broker, group) == lines
+
+
+def test_a_rebalance_hands_over_after_the_printed_records(broker: Broker, group: str) -> None:
+    never = "import walrusmq.cli.consume as c; c.COMMIT_INTERVAL_S = 999"
+    with running(broker, "consume", "few", "-g", group, "--follow", before=never) as process:
+        for _ in range(10):
+            process.stdout.readline()
+        with Consumer(broker.bootstrap_servers, "few", group=group, assignors=["range"], enable_auto_commit=False):
+            assert committed(broker, group) == 10
+        process.terminate()
+        assert process.communicate(timeout=PATIENCE_S) == (b"", b"")
+        assert process.returncode == 0

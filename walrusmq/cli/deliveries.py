@@ -1,0 +1,181 @@
+"""Sends a command's records, and says exactly what became of them if it fails or is interrupted."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING
+
+from walrusmq.cli.commands import Failed, count, report
+from walrusmq.cli.record_dumps import Sent
+from walrusmq.cli.record_input import BadInput
+
+if TYPE_CHECKING:
+    from walrusmq.client import Delivery, Producer
+
+MAX_PENDING_RECORDS = 100_000
+"""Sending pauses when this many records follow one that is still unconfirmed."""
+MAX_LISTED_RANGES = 20
+"""An error lists this many ranges of lines. Keys scatter the records of one partition over thousands."""
+CLOSE_TIMEOUT_S = 0.1
+"""How long the producer gets to disconnect if the user won't wait for its records."""
+
+
+class Ranges:
+    """Numbers of lines or values, in ascending order: ``3, 7 to 9``."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._ranges: list[list[int]] = []
+        self._unlisted = 0
+        self._last = 0
+
+    def add(self, number: int, previous: int) -> None:
+        """Add a record's number. ``previous`` is that of the record before it."""
+        self.count += 1
+        self._last = number
+        if self._ranges and self._ranges[-1][1] == previous:
+            self._ranges[-1][1] = number
+        elif len(self._ranges) < MAX_LISTED_RANGES:
+            self._ranges.append([number, number])
+        else:
+            self._unlisted += 1
+
+    def describe(self, unit: str) -> str:
+        """``line 3``, or ``lines 3, 7 to 9``."""
+        listed = ", ".join(str(first) if first == last else f"{first} to {last}" for first, last in self._ranges)
+        more = f" and {self._unlisted:,} more up to {unit} {self._last}" if self._unlisted else ""
+        return f"{unit}{'s' if self.count > 1 else ''} {listed}{more}"
+
+
+class Deliveries:
+    """Sends records without waiting for each. Each has the number of its line, or another ``unit`` of the input."""
+
+    def __init__(self, producer: Producer, topic: str, unit: str) -> None:
+        self.count = 0
+        """How many records are known to be stored."""
+        self.problem: BaseException | None = None
+        """Why the first record that failed did."""
+        self._producer, self._topic, self._unit = producer, topic, unit
+        self._pending: deque[tuple[int, Delivery]] = deque()
+        self._settled = 0
+        """The number of the last record that has left the queue of pending ones."""
+        self._lost, self._unconfirmed = Ranges(), Ranges()
+
+    @property
+    def has_gaps(self) -> bool:
+        """Whether a record has failed, or was given up."""
+        return bool(self._lost.count or self._unconfirmed.count)
+
+    async def send(self, number: int, sent: Sent) -> Delivery:
+        """Hand a record to the producer. Raises the error of an earlier record that failed."""
+        from walrusmq.client.errors import BufferFull
+
+        while True:
+            if len(self._pending) < MAX_PENDING_RECORDS:
+                try:  # `enqueue` can be cancelled after it has accepted the record, which would go uncounted
+                    delivery = self._producer.send_nowait(
+                        self._topic, sent.value, sent.key, sent.partition, sent.timestamp_ms, sent.headers
+                    )
+                except BufferFull:
+                    if not self._pending:
+                        raise
+                else:
+                    self._pending.append((number, delivery))
+                    return delivery
+            await self._wait_for_oldest()
+            self.check()
+
+    def check(self) -> None:
+        """Count the finished records. Raises the error of the first that failed."""
+        self._collect()
+        if self.problem is not None:
+            raise self.problem
+
+    async def finish(self) -> None:
+        """Wait until each record is stored or has failed."""
+        while self._pending:
+            await self._wait_for_oldest()
+
+    def account(self, *, has_more: bool) -> str:
+        """What was sent and what wasn't. ``has_more`` says that the rest of the input was left."""
+        while self._pending:
+            self._settle_oldest()
+        if not self.count and not self._unconfirmed.count:
+            return "Nothing was sent."
+        parts = [f"Sent {count(self.count, 'record')} to {self._topic}."]
+        if self._unconfirmed.count:
+            parts.append(f"Not confirmed, but perhaps stored: {self._unconfirmed.describe(self._unit)}.")
+        lost = [self._lost.describe(self._unit)] if self._lost.count else []
+        if has_more:
+            lost.append(f"everything after {self._unit} {self._settled}")
+        if lost:
+            parts.append(f"Not sent: {', and '.join(lost)}.")
+        return " ".join(parts)
+
+    async def _wait_for_oldest(self) -> None:
+        is_done = asyncio.Event()
+        self._pending[0][1].add_done_callback(lambda _: is_done.set())
+        await is_done.wait()
+        self._collect()
+
+    def _collect(self) -> None:
+        while self._pending and self._pending[0][1].done():
+            self._settle_oldest()
+
+    def _settle_oldest(self) -> None:
+        number, delivery = self._pending.popleft()
+        if not delivery.done():
+            self._unconfirmed.add(number, self._settled)
+        elif (problem := delivery.exception()) is None:
+            self.count += 1
+        else:
+            self.problem = self.problem or problem
+            (self._unconfirmed if delivery.batch.may_be_stored else self._lost).add(number, self._settled)
+        self._settled = number
+
+
+@contextlib.asynccontextmanager
+async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[Deliveries]:
+    """Run a producer for the block, and wait for its records. Raises Failed if one wasn't stored.
+
+    After a stop signal, it still waits for the records on their way. A second signal ends that wait.
+    """
+    from walrusmq.client.errors import ClientError
+
+    deliveries, has_more = Deliveries(producer, topic, unit), True
+    log = logging.getLogger("walrusmq.client")
+    await producer.start()
+    log.addFilter(_is_no_failure)
+    try:
+        try:
+            yield deliveries
+            has_more = False
+            await deliveries.finish()
+        except (Exception, asyncio.CancelledError):
+            await deliveries.finish()
+            raise
+        deliveries.check()
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        account = deliveries.account(has_more=has_more)
+        report(Failed(f"interrupted. {account}" + (f" The cause: {deliveries.problem}" if deliveries.problem else "")))
+        raise
+    except Exception as error:
+        if not isinstance(error, (BadInput, ClientError, Failed, OSError)) and error is not deliveries.problem:
+            raise
+        causes = dict.fromkeys(str(each).rstrip(".") for each in (error, deliveries.problem) if each is not None)
+        raise Failed(f"{'. '.join(causes)}. {deliveries.account(has_more=has_more)}") from None
+    finally:
+        # Closing would wait for the records that were given up, and raise the errors that were just reported.
+        with contextlib.suppress(*((ClientError, TimeoutError, IndexError) if deliveries.has_gaps else ())):
+            async with asyncio.timeout(CLOSE_TIMEOUT_S if deliveries.has_gaps else None):
+                await producer.close()
+        log.removeFilter(_is_no_failure)
+
+
+def _is_no_failure(entry: logging.LogRecord) -> bool:
+    """The producer logs each failed batch. The command reports them all in one line."""
+    return entry.levelno < logging.ERROR or entry.exc_info is not None

@@ -1,0 +1,148 @@
+"""The input of ``produce``: reads it without blocking the event loop, checks it ahead, and makes records of it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import stat
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from walrusmq.cli.record_dumps import BadRecord, DumpReader, OtherJson, Sent
+from walrusmq.saved_text import LineSplitter, UnreadableText
+
+CHUNK_BYTES = 256 << 10
+MAX_AHEAD_BYTES = 32 << 20
+"""How much of a pipe is held back to be checked before anything is sent."""
+MAX_AHEAD_S = 2.0
+"""How long a pipe is held back, at most. Its writer may never stop."""
+PAUSE_S = 0.25
+"""A pipe that is quiet for this long may be waiting for events, so what it has delivered is sent."""
+
+
+class BadInput(Exception):
+    """The input can't be sent. The message names the line and the cause."""
+
+
+class Syntax(NamedTuple):
+    """How lines become records. ``topic`` is only for advice."""
+
+    topic: str
+    separator: bytes = b""
+    as_json: bool = False
+    missing_value: str | None = None
+
+
+class LineReader:
+    """Makes records of lines. Blank lines are skipped where they can't be records."""
+
+    def __init__(self, syntax: Syntax) -> None:
+        self._syntax = syntax
+        self._lines = LineSplitter()
+        self._dump = DumpReader(syntax.missing_value) if syntax.as_json else None
+        self._first_line = 0
+        """Where the latest record begins."""
+
+    def take(self, chunk: bytes) -> Iterator[tuple[int, Sent]]:
+        """Yield each complete record with the number of its last line. An empty chunk is the end. Raises BadInput."""
+        lines, dump = self._lines, self._dump
+        try:
+            for line in lines.feed(chunk) if chunk else lines.finish():
+                if dump is None or not dump.is_amid_record:
+                    self._first_line = lines.count
+                if (sent := self._from_text(line) if dump is None else dump.take(line)) is not None:
+                    yield lines.count, sent
+            if dump is not None and not chunk:
+                dump.finish()
+        except UnreadableText as error:
+            raise BadInput(str(error)) from None
+        except BadRecord as error:
+            advice = self._advice() if isinstance(error, OtherJson) else ""
+            raise BadInput(f"line {self._first_line} {error}{advice}") from None
+
+    def _from_text(self, line: bytes) -> Sent | None:
+        separator = self._syntax.separator
+        if not separator:
+            return Sent(None, line)
+        key, found, value = line.partition(separator)
+        if found:
+            return Sent(key, value)
+        if line.strip():
+            raise BadRecord(f"has no {os.fsdecode(separator)!r} after a key")
+        return None
+
+    def _advice(self) -> str:
+        command = f"walrusmq produce {self._syntax.topic}"
+        if self._lines.count > self._first_line:
+            return f". --json reads dumps of topics. To store each object whole, use `jq -c . | {command}`"
+        return f". --json reads dumps of topics. To store each line as it is, use `{command}` without --json"
+
+
+class Input:
+    """A file, pipe or terminal. It is read without a thread, which a signal couldn't interrupt."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._ahead: deque[bytes] = deque()
+        self.is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
+
+    async def read(self, timeout_s: float | None = None) -> bytes | None:
+        """The next chunk. It is empty at the end, and None if nothing arrives in time."""
+        await asyncio.sleep(0)
+        if self._ahead:
+            return self._ahead.popleft()
+        return await self._read(timeout_s)
+
+    async def check(self, syntax: Syntax) -> int:
+        """Check all of a file, or the start of a pipe, and leave it to be read again. Raises BadInput.
+
+        Returns the number of partitions that the checked records need.
+        """
+        reader, partitions = LineReader(syntax), 0
+
+        def take(chunk: bytes) -> int:
+            return max((sent.partition + 1 for _, sent in reader.take(chunk) if sent.partition is not None), default=0)
+
+        if self.is_file:
+            start = os.lseek(self._descriptor, 0, os.SEEK_CUR)
+            while chunk := await self.read():
+                partitions = max(partitions, take(chunk))
+            os.lseek(self._descriptor, start, os.SEEK_SET)
+            return max(partitions, take(b""))
+        if not os.isatty(self._descriptor):
+            await self._read_ahead()
+        for chunk in self._ahead:
+            partitions = max(partitions, take(chunk))
+            await asyncio.sleep(0)
+        return partitions
+
+    async def _read_ahead(self) -> None:
+        loop, size_bytes = asyncio.get_running_loop(), 0
+        chunk = await self._read(None)
+        deadline = loop.time() + MAX_AHEAD_S
+        while chunk is not None:
+            self._ahead.append(chunk)
+            size_bytes += len(chunk)
+            if not chunk or size_bytes >= MAX_AHEAD_BYTES or loop.time() >= deadline:
+                return
+            chunk = await self._read(PAUSE_S)
+
+    async def _read(self, timeout_s: float | None) -> bytes | None:
+        # Files and /dev/null are always ready, so they never reach the event loop: epoll refuses both, and kqueue
+        # refuses /dev/null and never reports the end of a file.
+        if not self._is_ready():
+            loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+            loop.add_reader(self._descriptor, is_readable.set)
+            try:
+                await asyncio.wait_for(is_readable.wait(), timeout_s)
+            except TimeoutError:
+                if not self._is_ready():
+                    return None
+            finally:
+                loop.remove_reader(self._descriptor)
+        return os.read(self._descriptor, CHUNK_BYTES)
+
+    def _is_ready(self) -> bool:
+        return self.is_file or bool(select.select([self._descriptor], [], [], 0)[0])
