@@ -40,7 +40,8 @@ async def test_a_batch_links_to_the_spans_that_sent_it(bootstrap: str, topic: st
     async with Consumer(bootstrap, topic, tracer=Tracing(provider)) as consumer:
         await anext(consumer.batches())
     *sends, receive = exporter.get_finished_spans()
-    assert len(sends) == 3
+    assert len(sends) == receive.attributes["messaging.batch.message_count"] == 3
+    assert "messaging.kafka.offset" not in receive.attributes
     assert [link.context.span_id for link in receive.links] == [span.context.span_id for span in sends]
 
 
@@ -51,3 +52,25 @@ async def test_a_lost_record_marks_its_span_and_still_raises(bootstrap: str) -> 
             producer.send_nowait("no/slashes", b"x")
     (span,) = exporter.get_finished_spans()
     assert (span.status.status_code, span.attributes["error.type"]) == (StatusCode.ERROR, "BrokerError")
+
+
+@pytest.mark.asyncio
+async def test_spans_have_the_attributes_of_the_conventions(bootstrap: str, topic: str) -> None:
+    provider, exporter = recording()
+    async with Producer(bootstrap, tracer=Tracing(provider), client_id="shop", acks=0) as producer:
+        for _ in range(2):
+            await producer.send(topic, None, key=b"k")
+    async with Consumer(bootstrap, topic, tracer=Tracing(provider), client_id="shop") as consumer:
+        await consumer.getone()
+        with pytest.raises(ZeroDivisionError):
+            await consumer.process(lambda _: 1 / 0)
+    spans = {span.name.split()[0]: span.attributes for span in exporter.get_finished_spans()}
+    assert spans.keys() == {"send", "receive", "process"}
+    for attributes in spans.values():
+        assert bootstrap.startswith(f"{attributes['server.address']}:{attributes['server.port']}")
+        assert attributes["messaging.client.id"] == "shop"
+        assert attributes["messaging.kafka.message.key"] == "k"
+        assert attributes["messaging.kafka.message.tombstone"] is True
+        assert "messaging.batch.message_count" not in attributes
+    assert "messaging.kafka.offset" not in spans["send"]
+    assert spans["process"]["error.type"] == "ZeroDivisionError"
