@@ -321,7 +321,7 @@ class Cluster:
         """
         names = set(topics)
         invalid = {name: ErrorCode.INVALID_TOPIC_EXCEPTION.value for name in names if not can_name_a_topic(name)}
-        if create not in self._next_refresh:
+        if create not in self._next_refresh or self._next_refresh[create][1].done():  # a program may cancel all tasks
             self._next_refresh[create] = set(), self._share(self._ask_for_metadata(create))
         wanted, request = self._next_refresh[create]
         wanted.update(names - invalid.keys())

@@ -12,7 +12,7 @@ from walrusmq.client.background_jobs import BackgroundJobs
 from walrusmq.client.batch import Identity, PartitionQueue
 from walrusmq.client.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, check
+from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -109,6 +109,8 @@ class Routes:
     def problem(self, job: int, topic: str) -> tuple[ClientError | None, bool]:
         """Why a job hasn't helped a topic's records, and whether they must fail now."""
         problem = self.jobs.problems.get(job)
+        if isinstance(problem, Closed):  # the sender stops first, so the program has cancelled a task of the cluster
+            return None, False
         if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):  # it may be about another topic
             own = self._accumulator.topics[topic].problem
             if problem is None or own is None:
