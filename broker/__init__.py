@@ -3,6 +3,7 @@
 A request arrives in ``server`` and is answered by a file in ``handlers``. Handlers use ``groups``, ``partitions``,
 ``cluster``, ``metadata`` and ``settings``. ``gateway``, ``overview`` and ``monitoring`` serve the other ports, and all
 of them build on ``runtime``. Each package's ``__init__.py`` says what its files do.
+``setting_names`` keeps an import of the first release working.
 """
 
 import sys

@@ -14,6 +14,7 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from walrusmq.saved_text import decode
 from walrusmq.segments.files import Files
 
 #: The format that this version writes, and the newest that it reads.
@@ -249,7 +250,7 @@ def _user_name() -> str:
 
 def _parse_identity(content: bytes, path: str) -> Identity:
     try:
-        stored = json.loads(content)
+        stored = json.loads(decode(content))
     except ValueError:
         stored = None
     if not isinstance(stored, dict):

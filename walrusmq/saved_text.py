@@ -1,6 +1,7 @@
 """Reads text as people save it: with a byte order mark, as UTF-16 or UTF-32, or with CR LF line endings.
 
 Every file and stream of lines that users give us goes through `LineSplitter`, or through `decode` for a whole file.
+Single values go through `unquoted`, and paths through `expand_path`.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ def decode(content: bytes) -> str:
     splitter = LineSplitter()
     plain = b"".join(line + b"\n" for part in (splitter.feed(content), splitter.finish()) for line in part)
     try:
-        return plain.decode()
+        return plain.decode().replace("\r", "\n")  # a lone CR ends a line too, though not in a record
     except UnicodeDecodeError as error:
         number = plain.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {number} is not UTF-8 text: save the file as UTF-8") from None
@@ -115,6 +116,30 @@ def read_text(path: str | os.PathLike[str]) -> str:
     if len(content) > MAX_FILE_BYTES:
         raise UnreadableText(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")
     return decode(content)
+
+
+def unquoted(text: str) -> str:
+    """A value without what an env file or a list of arguments may leave around it: quotes, spaces, a line ending."""
+    text = text.strip()
+    is_quoted = len(text) > 1 and text[0] in "\"'" and text.find(text[0], 1) == len(text) - 1
+    return text[1:-1].strip() if is_quoted else text
+
+
+def expand_path(text: str) -> str:
+    """The path that a text means. A leading ``~`` or ``$HOME`` is the home folder. Raises UnreadableText."""
+    path = unquoted(text)
+    if any(character < " " for character in path):
+        raise UnreadableText("the path has a control character, perhaps from a backslash in double quotes")
+    first, slash, rest = path.partition("/")
+    if first in ("$HOME", "${HOME}"):
+        first = "~"
+    if first.startswith("$") or "${" in rest:
+        raise UnreadableText("the path has a variable that no shell has replaced: write the path in full")
+    if first.startswith("~"):
+        first = os.path.expanduser(first)
+        if first.startswith("~"):
+            raise UnreadableText(f"there is no home folder for {first[:40]!r}: write the path in full")
+    return first.rstrip("/") + slash + rest if slash else first
 
 
 def _encoding(start: bytes, *, is_whole: bool) -> str | None:

@@ -166,7 +166,7 @@ class GroupLimits:
     min_session_ms: int = 6_000
     max_session_ms: int = 1_800_000
     initial_delay_ms: int = 0
-    max_size: int = 2000
+    max_size: int = 2**31 - 1
     max_record_bytes: int = 1_048_588
     """``message.max.bytes``: a group that is larger can't be stored."""
     memory: GroupsMemory = field(default_factory=GroupsMemory)

@@ -2,11 +2,34 @@
 
 - ``node_settings`` and ``topic_defaults`` have the names, defaults and meanings. ``topic_configs`` has what a single
   topic can override. Kafka's other settings are accepted, but ``without_effect``.
-- ``sources`` reads flags, variables and files, and ``value_types`` parses the values. ``typed_values`` turns forms
-  such as ``7d`` and ``1GB`` into those that it parses.
+- ``sources`` reads flags and variables, and ``settings_file`` files. ``typed_values`` turns forms such as ``7d`` and
+  ``1GB`` into Kafka's plain ones, and ``value_types`` parses those.
 - ``config_rows`` shows them to clients.
 """
 
-from walrusmq.broker.settings.node_settings import SETTINGS, Settings
+from walrusmq.broker.settings.node_settings import LEAST_SECRET_CHARACTERS, SETTINGS, Settings
+from walrusmq.broker.settings.sources import (
+    CONFIG_VARIABLE,
+    Setting,
+    SettingError,
+    Source,
+    UnknownSetting,
+    kafkas,
+    ours,
+)
+from walrusmq.broker.settings.value_types import LOOPBACK, Address
 
-__all__ = ["SETTINGS", "Settings"]
+__all__ = [
+    "CONFIG_VARIABLE",
+    "LEAST_SECRET_CHARACTERS",
+    "LOOPBACK",
+    "SETTINGS",
+    "Address",
+    "Setting",
+    "SettingError",
+    "Settings",
+    "Source",
+    "UnknownSetting",
+    "kafkas",
+    "ours",
+]

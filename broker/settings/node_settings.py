@@ -1,36 +1,38 @@
 """The settings of a node: name, type, default, allowed values and meaning. The rest are in ``topic_defaults``.
 
 The setting ``x.y.z`` is the flag ``--x-y-z``, the variable ``WALRUS_X_Y_Z``, the key ``x.y.z`` in a TOML file and the
-attribute ``x_y_z`` of :class:`Settings`. Settings that Kafka has too have Kafka's name and meaning. Sizes are in bytes,
-durations in milliseconds.
+attribute ``x_y_z`` of :class:`Settings`. Settings that Kafka has too have Kafka's name and meaning. Sizes are held in
+bytes, durations in milliseconds.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import logging
-from collections.abc import Iterable, Iterator, Mapping
+import os
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
 from walrusmq.broker.runtime.process import share_of_segments
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
     KAFKAS_NAMES,
+    UNSET,
     Setting,
     SettingError,
     Source,
-    as_text,
-    in_our_terms,
+    as_texts,
     kafkas,
     named,
     origin_in_words,
     ours,
-    read_settings_file,
+    read_value,
+    settings_file_path,
     unknown_setting,
 )
 from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import (
-    HIDDEN,
+    LOOPBACK,
     MAX_INT32,
     MAX_INT64,
     Address,
@@ -40,6 +42,7 @@ from walrusmq.broker.settings.value_types import (
     Choice,
     HiddenText,
     Integer,
+    PathText,
     SecretText,
     Text,
     missing_codec,
@@ -47,7 +50,6 @@ from walrusmq.broker.settings.value_types import (
 
 logger = logging.getLogger("walrusmq.settings")
 
-LOOPBACK = "127.0.0.1"
 MAX_PORT = 65_535
 #: A shorter secret could be brute-forced from one recorded hello.
 LEAST_SECRET_CHARACTERS = 16
@@ -58,7 +60,7 @@ class Settings(TopicDefaults):
     """The settings of one node, checked; :meth:`load` makes them from text."""
 
     # Where the node lives
-    data_dir: str = ours(Text("a folder"), "./walrus-data", "The folder that holds everything this node stores.")
+    data_dir: str = ours(PathText("a folder"), "./walrus-data", "The folder that holds everything this node stores.")
     node_id: int | None = kafkas(
         Integer(0), None, "This node's id. Unset: the id stored in the data folder, or 1 in a new folder."
     )
@@ -187,9 +189,7 @@ class Settings(TopicDefaults):
         Integer(0), 0, "How long the first rebalance of an empty group waits for more members."
     )
     group_max_size: int = kafkas(
-        Integer(1),
-        2000,
-        "The maximum number of members in a group. In much larger groups, each rebalance delays other clients.",
+        Integer(1), MAX_INT32, "The maximum number of members in a group. max.groups.bytes limits their memory."
     )
     offset_metadata_max_bytes: int = kafkas(
         Integer(0), 4096, "The longest text that a client may store with an offset."
@@ -292,7 +292,7 @@ class Settings(TopicDefaults):
         is_changeable=True,
     )
     ready_file: str | None = ours(
-        Text("a file"),
+        PathText("a file"),
         None,
         "A file that is written when the node is ready, and removed when it stops. It holds the process id and the "
         "addresses as JSON.",
@@ -326,11 +326,11 @@ class Settings(TopicDefaults):
         ``file`` wins over ``WALRUS_CONFIG`` in ``environ``. Raises :class:`SettingError`.
         """
         environ = environ or {}
-        settings = cls(file=file or environ.get(CONFIG_VARIABLE))
+        settings = cls(file=settings_file_path(os.fspath(file or environ.get(CONFIG_VARIABLE, ""))))
         if settings.file:
-            settings._take(read_settings_file(settings.file), Source.FILE)
+            settings._take_file(settings.file)
         settings._take(named(environ, SETTINGS), Source.ENVIRONMENT)
-        settings._take(_as_texts(given or {}), Source.FLAG)
+        settings._take(as_texts(given or {}), Source.FLAG)
         settings._follow_listen()
         settings._refuse_contradictions()
         return settings
@@ -387,6 +387,12 @@ class Settings(TopicDefaults):
         for name, value in changed.items():
             setattr(self, SETTINGS[name].attribute, value)
 
+    def _take_file(self, path: str) -> None:
+        from walrusmq.broker.settings.settings_file import naming_properties, read_settings_file
+
+        with naming_properties(path):
+            self._take(read_settings_file(path), Source.FILE)
+
     def _take(self, items: Iterable[tuple[str, str]], source: Source) -> None:
         # Kafka's names first: where both are given, log.retention.ms wins over log.retention.hours, as in Kafka
         for given_name, text in sorted(items, key=lambda item: item[0] not in KAFKAS_NAMES):
@@ -397,12 +403,8 @@ class Settings(TopicDefaults):
                 # the command line refuses unknown flags itself: this name is one that a program passes to `load`
                 asked = None if source is Source.FLAG else source
                 raise unknown_setting(name, asked, SETTINGS, self.file) from None
-            try:
-                value = setting.type.parse(text if name == given_name else in_our_terms(given_name, text))
-            except ValueError:
-                where = origin_in_words(given_name, source, self.file)
-                shown = HIDDEN if setting.is_secret else repr(text)
-                raise SettingError(f"{given_name} is {shown} ({where}), but must be {setting.type.allowed}") from None
+            if (value := read_value(setting, given_name, text, source, self.file)) is UNSET:
+                continue
             if name in SETTINGS:
                 setattr(self, setting.attribute, value)
             else:
@@ -477,11 +479,6 @@ def find_setting(name: str) -> Setting:
 
         setting = SETTINGS_WITHOUT_EFFECT[name]
     return setting
-
-
-def _as_texts(given: Mapping[str, object]) -> Iterator[tuple[str, str]]:
-    for name, value in given.items():
-        yield name, as_text(name, value, origin_in_words(name, Source.FLAG, None))
 
 
 def _changes(texts: Mapping[str, str]) -> dict[str, Any]:

@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
+import logging
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Any, NamedTuple
 
-from walrusmq.broker.settings.value_types import ConfigType, Integer, ValueType
+from walrusmq.broker.settings.typed_values import ALL_INTERFACES, WrongValue, plain_text
+from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, Integer, ValueType
+from walrusmq.saved_text import UnreadableText, expand_path, unquoted
+
+logger = logging.getLogger("walrusmq.settings")
+
+#: An error shows this much of a name or a value. No real name is longer.
+MAX_SHOWN_CHARACTERS = 200
 
 #: The prefix of our variables. An unknown name after it is a typo, and the node refuses to start.
 ENVIRONMENT_PREFIX = "WALRUS_"
@@ -35,6 +44,8 @@ KAFKAS_NAMES = {
 }
 #: Kafka's time settings that use a different unit from ours.
 MS_PER_UNIT = {"log.retention.hours": 3_600_000, "log.retention.minutes": 60_000, "log.roll.hours": 3_600_000}
+#: Stands for a value that wasn't given.
+UNSET = object()
 #: What people probably mean by these names.
 MEANT_NAMES = {"host": "listen", "port": "listen"}
 
@@ -116,7 +127,7 @@ def kafkas(value_type: ValueType, default: Any, meaning: str, *, is_changeable: 
 
 
 def as_text(name: str, value: object, where: str) -> str:
-    """A value as a flag would spell it: text, a number, true or false, a path, or a list of these.
+    """A value as a flag would spell it: text, a number, true or false, a path, a timedelta, or a list of these.
 
     Raises SettingError for anything else; ``where`` says where the value came from.
     """
@@ -125,8 +136,12 @@ def as_text(name: str, value: object, where: str) -> str:
             return value
         case bool():
             return "true" if value else "false"
+        case int() if value.bit_length() > MAX_SHOWN_CHARACTERS:  # str() would be slow, or raise
+            raise SettingError(f"{name} ({where}) is a number with too many digits")
         case int() | float():
             return str(value)
+        case datetime.timedelta():
+            return f"{value // datetime.timedelta(milliseconds=1)}ms"
         case os.PathLike():
             return os.fsdecode(value)
         case list() | tuple():
@@ -134,19 +149,82 @@ def as_text(name: str, value: object, where: str) -> str:
     raise SettingError(f"{name} is {value!r} ({where}), but must be text, a number, true or false, or a list of these")
 
 
-def in_our_terms(kafkas_name: str, text: str) -> str:
-    """Convert the value of one of `KAFKAS_NAMES` for the setting that it stands for. Raises ValueError."""
-    if kafkas_name.endswith("listeners"):
-        return re.sub(r"^PLAINTEXT://(?=:)", "0.0.0.0", text).removeprefix("PLAINTEXT://")
-    if kafkas_name not in MS_PER_UNIT:
+def as_texts(given: Mapping[str, object]) -> list[tuple[str, str]]:
+    """The names and values that a program or the command line gives; the values as text."""
+    return [(name, as_text(name, value, origin_in_words(name, Source.FLAG, None))) for name, value in given.items()]
+
+
+def read_value(setting: Setting, given_name: str, text: str, source: Source, file: str | None) -> object:
+    """The value that a flag, variable or file means, or `UNSET` for an empty variable. Raises SettingError.
+
+    ``given_name`` is the setting's name, or one of `KAFKAS_NAMES`.
+    """
+    where = origin_in_words(given_name, source, file)
+    if setting.name == "data.dir" and _is_misnamed_data_folder(text):
+        logger.warning("the data is in a folder that is literally named %r (%s): stop and move it", text, where)
         return text
-    count = Integer(-1).parse(text)
-    return str(count * MS_PER_UNIT[kafkas_name] if count > 0 else count)
+    told = f"{given_name} is {HIDDEN if setting.is_secret else shown(text)} ({where})"
+    plain = text if setting.is_secret else unquoted(text)
+    try:
+        if not setting.is_secret:
+            plain = plain_text(setting.name, setting.type, _in_our_terms(given_name, plain))
+        value = setting.type.parse(plain)
+    except ValueError as error:
+        if source is Source.ENVIRONMENT and not unquoted(text):
+            return UNSET
+        if isinstance(error, WrongValue):
+            raise SettingError(f"{told}: {error}") from None
+        meaning = (
+            f", which is {plain}" if plain != unquoted(text) and plain.isdecimal() and not setting.is_secret else ""
+        )
+        raise SettingError(f"{told}{meaning}, but must be {setting.type.allowed}") from None
+    if setting.name == "cluster.secret" and text != unquoted(text):
+        # Nodes that already run with this secret use all of it, and would refuse a node that tidies it.
+        logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", told)
+    return value
+
+
+def _is_misnamed_data_folder(text: str) -> bool:
+    """Whether an earlier version took a text such as ``~/data`` literally, and stored data there."""
+    is_odd = text != unquoted(text) or text.startswith(("~", "$")) or re.search(r", *+\.{0,2}[/~]|,$|\$\{", text)
+    if not is_odd:
+        return False
+    from walrusmq.broker.data_folder import IDENTITY_NAME
+
+    return os.path.exists(os.path.join(text, IDENTITY_NAME))
+
+
+def _in_our_terms(given_name: str, text: str) -> str:
+    """Convert the value of one of `KAFKAS_NAMES` for the setting that it stands for. Raises ValueError."""
+    if given_name == "advertised.listeners":
+        return re.sub(r"^PLAINTEXT://(?=:)", ALL_INTERFACES, text)
+    if given_name in ("log.dir", "log.dirs"):
+        text = text.rstrip(", ")
+        if "," in text and not os.path.isdir(text):
+            raise WrongValue("this is a list, but a node keeps all its data in one folder")
+    if given_name in MS_PER_UNIT and not text[-1:].isalpha():
+        count = Integer(-1).parse(plain_text(given_name, Integer(-1), text))
+        return str(count * MS_PER_UNIT[given_name] if count > 0 else count)
+    return text
+
+
+def settings_file_path(text: str) -> str | None:
+    """The file that ``--config`` or its variable names; None if the text is empty. Raises SettingError."""
+    try:
+        return text if os.path.exists(text) else expand_path(text) or None
+    except UnreadableText as error:
+        raise SettingError(f"can't read the settings file {shown(text)}: {error}") from None
+
+
+def shown(text: str) -> str:
+    """A user's text for an error: in quotes, escaped, and cut if it is long."""
+    return repr(text[:MAX_SHOWN_CHARACTERS]) + ("..." if len(text) > MAX_SHOWN_CHARACTERS else "")
 
 
 def named(environ: Mapping[str, str], known: Mapping[str, Setting]) -> Iterable[tuple[str, str]]:
     """The variables that are settings, by dotted name. Raises UnknownSetting for a probable spelling mistake."""
     for variable, text in environ.items():
+        variable = variable.removeprefix("\ufeff")  # the first line of an env file with a byte order mark
         if variable.startswith(MISTAKEN_PREFIX):
             _refuse_mistaken_prefix(variable, text, known)
         if not variable.startswith(ENVIRONMENT_PREFIX) or variable in (CONFIG_VARIABLE, BOOTSTRAP_VARIABLE):
@@ -172,6 +250,7 @@ def _refuse_mistaken_prefix(variable: str, text: str, known: Mapping[str, Settin
 
 def _is_service_link(variable: str, text: str) -> bool:
     """Whether Kubernetes or an old Docker set the variable, because a service is called walrus or walrusmq."""
+    variable = variable[-MAX_SHOWN_CHARACTERS:]  # bounds the time of the search
     if re.search(r"_SERVICE_HOST$|_SERVICE_PORT(_[A-Z0-9_]+)?$|_PORT_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?$", variable):
         return True
     return variable.endswith("_PORT") and text.startswith(("tcp://", "udp://"))
@@ -179,7 +258,7 @@ def _is_service_link(variable: str, text: str) -> bool:
 
 def origin_in_words(name: str, source: Source, file: str | None) -> str:
     """The source in words, with the flag, variable or file that set it."""
-    dashes = name.replace(".", "-")
+    dashes = repr(name[:MAX_SHOWN_CHARACTERS])[1:-1].replace(".", "-")  # an unknown name can be any text
     match source:
         case Source.DEFAULT:
             return "default"
@@ -200,13 +279,14 @@ def unknown_setting(
     where = f" ({origin_in_words(name, source, file)})" if source else ""
     nearest = _nearest(name, known)
     advice = f"did you mean {_spelling(known[nearest], source)}?" if nearest else "`walrusmq config` lists all settings"
-    return UnknownSetting(f"there is no setting {name!r}{where}: {advice}")
+    return UnknownSetting(f"there is no setting {shown(name)}{where}: {advice}")
 
 
 def _nearest(name: str, known: Iterable[str], likeness: float = 0.6) -> str | None:
     """The setting that was probably meant."""
     import difflib
 
+    name = re.sub(r"[_-]", ".", name.removeprefix(ENVIRONMENT_PREFIX).lower())
     if name in MEANT_NAMES:
         return MEANT_NAMES[name]
     return next(iter(difflib.get_close_matches(name, known, n=1, cutoff=likeness)), None)
@@ -219,36 +299,3 @@ def _spelling(setting: Setting, source: Source | None) -> str:
         case Source.ENVIRONMENT:
             return setting.variable
     return setting.name
-
-
-def read_settings_file(path: str) -> list[tuple[str, str]]:
-    """Read the names and values of a TOML file; the values as text. Raises :class:`SettingError`.
-
-    ``num.partitions = 3``, ``"num.partitions" = 3`` and ``[num] partitions = 3`` are the same to TOML and to us.
-    """
-    import tomllib  # imported lazily: most nodes start without a file
-
-    try:
-        with open(path, "rb") as stream:
-            tree = tomllib.load(stream)
-    except OSError as error:
-        raise SettingError(f"can't read the settings file {path}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise SettingError(f"the settings file {path} is not UTF-8 text") from error
-    except tomllib.TOMLDecodeError as error:
-        # `fsync` and `fsync.interval.ms` can't both be bare keys: to TOML the first says that fsync isn't a table.
-        raise SettingError(
-            f"the settings file {path} is not valid TOML: {error} "
-            f'(a key that begins with another key needs quotes: "fsync.interval.ms" = 500)'
-        ) from error
-    return list(_flat(tree, "", path))
-
-
-def _flat(tree: dict[str, object], prefix: str, path: str) -> Iterator[tuple[str, str]]:
-    for key, value in tree.items():
-        name = prefix + key
-        match value:
-            case dict():
-                yield from _flat(value, name + ".", path)
-            case _:
-                yield name, as_text(name, value, f"file {path}")

@@ -8,18 +8,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from fractions import Fraction
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.settings.value_types import (
     COMPRESSION_TYPE,
+    AddressesText,
+    AddressText,
     Boolean,
     Choice,
     Decimal,
     Fixed,
     Integer,
+    PathText,
     ValueType,
     WordList,
 )
+from walrusmq.saved_text import UnreadableText, expand_path
+
+if TYPE_CHECKING:
+    from fractions import Fraction
 
 #: No number, duration or size is longer. This bounds the time that parsing takes.
 MAX_QUANTITY_CHARACTERS = 100
@@ -53,6 +60,10 @@ _SYNONYMS = {"warn": "warning", "trace": "debug", "critical": "error", "fatal": 
 _NO_LIMIT = ("forever", "infinite", "unlimited", "never")
 #: The last word of a setting's name gives the unit of its plain form.
 _TIME_UNITS = ("ms", "secs", "seconds", "minutes", "hours")
+
+#: Schemes that mean a plain connection.
+_PLAIN_SCHEMES = ("plaintext", "kafka", "tcp", "http")
+ALL_INTERFACES = "0.0.0.0"
 
 _NUMBER = r"[0-9]++(?:_[0-9]++)*+(?:\.[0-9]++)?+"
 _PLAIN_NUMBER = re.compile(rf"[+-]?{_NUMBER}(?:[eE]\+?[0-9]{{1,2}})?")
@@ -140,6 +151,12 @@ def plain_text(name: str, value_type: ValueType, text: str) -> str:
             return _plain_choice(value_type, word) or text
         case WordList():
             return ",".join(word.removeprefix("[").removesuffix("]").replace(",", " ").split()) or word
+        case AddressText():
+            return _plain_listener(value_type, text)
+        case AddressesText():
+            return ",".join(_without_scheme(each).removeprefix(":") for each in text.replace(",", " ").split())
+        case PathText():
+            return _plain_path(text)
     return text
 
 
@@ -172,18 +189,53 @@ def _plain_choice(choice: Choice, word: str) -> str | None:
     return next((each for each in choice.words if each.lower() in meant), None)
 
 
+def _plain_listener(value_type: AddressText, text: str) -> str:
+    text = text.strip().strip(",")
+    if "," in text:
+        raise WrongValue("only one address is supported, so keep the one that clients use")
+    address = _without_scheme(text)
+    host, _, port = address.rpartition(":")
+    if value_type.bare_port_host is None:
+        if not host and port.isdecimal():
+            raise WrongValue("clients need a host too, as in localhost:9092")
+        return address
+    return f"{ALL_INTERFACES}:{port}" if address in (f":{port}", f"*:{port}") else address  # as in Kafka
+
+
+def _without_scheme(address: str) -> str:
+    scheme, separator, rest = address.strip().partition("://")
+    if not separator:
+        return scheme
+    if scheme.lower() in _PLAIN_SCHEMES:
+        return rest.removesuffix("/")
+    if any(word in scheme.lower() for word in ("ssl", "sasl", "tls", "https")):
+        raise WrongValue("there is no encryption and no login yet, so only PLAINTEXT:// is supported")
+    raise WrongValue("listeners have no names here, so write PLAINTEXT://host:port or host:port")
+
+
+def _plain_path(text: str) -> str:
+    if re.search(r", *+\.{0,2}[/~]", text):
+        raise WrongValue("this is a list, but only one path is supported")
+    try:
+        return expand_path(text)
+    except UnreadableText as error:
+        raise WrongValue(str(error)) from None
+
+
 def _plain_number(text: str) -> int | None:
     """The value of a whole number without a unit; None for other text. Raises WrongValue if it is ambiguous."""
     text = text.strip()
     if len(text) > MAX_QUANTITY_CHARACTERS:
         return None
+    if re.fullmatch(r"-?[0-9]+", text):
+        return int(text)
     if re.search(r"[0-9],[0-9]", text):
         raise WrongValue("a comma could separate thousands or decimals: write 1_500 or 1.5")
     if re.fullmatch(r"[1-9][0-9]{0,2}\.000", text):
         raise WrongValue("the point could separate thousands or decimals: leave it out")
     if not _PLAIN_NUMBER.fullmatch(text):
         return None
-    number = Fraction(text)
+    number = _exact(text)
     return int(number) if number.denominator == 1 else None
 
 
@@ -198,4 +250,10 @@ def _amounts(text: str) -> list[tuple[str, str]]:
 def _total(amounts: list[tuple[str, str]], units: Mapping[str, int], advice: str) -> Fraction:
     if not amounts or any(word.lower() not in units for _, word in amounts):
         raise WrongValue(advice)
-    return sum((Fraction(number) * units[word.lower()] for number, word in amounts), Fraction())
+    return sum((_exact(number) * units[word.lower()] for number, word in amounts), _exact("0"))
+
+
+def _exact(number: str) -> Fraction:
+    from fractions import Fraction  # imported lazily: most nodes start with plain numbers
+
+    return Fraction(number)

@@ -12,6 +12,7 @@ from walrusmq.protocol.records.compression import Codec, CodecMissing
 MAX_INT16 = 2**15 - 1
 MAX_INT32 = 2**31 - 1
 MAX_INT64 = 2**63 - 1
+LOOPBACK = "127.0.0.1"
 #: What is shown in place of a secret.
 HIDDEN = "(hidden)"
 
@@ -181,7 +182,7 @@ class Text:
 
     config_type = ConfigType.STRING
 
-    def __init__(self, allowed: str = "some text", pattern: str = r".*\S.*") -> None:
+    def __init__(self, allowed: str = "some text", pattern: str = r"\s*+\S.*") -> None:
         self.allowed = allowed
         self._pattern = pattern
 
@@ -192,6 +193,10 @@ class Text:
 
     def render(self, value: object) -> str:
         return str(value)
+
+
+class PathText(Text):
+    """The path of a file or folder."""
 
 
 class AnyText:
@@ -275,18 +280,18 @@ class AddressText:
 
     def __init__(self, *, least_port: int = 0, bare_port_host: str | None = None) -> None:
         self._least_port = least_port
-        self._bare_port_host = bare_port_host
+        self.bare_port_host = bare_port_host
 
     @property
     def allowed(self) -> str:
-        bare = f", or a port alone (on {self._bare_port_host})" if self._bare_port_host else ""
+        bare = f", or a port alone (on {self.bare_port_host})" if self.bare_port_host else ""
         any_port = "; port 0 takes a free one" if self._least_port == 0 else ""
         return f"host:port, or [IPv6]:port{bare}{any_port}"
 
     def parse(self, text: str) -> Address:
         host, separator, port = text.strip().rpartition(":")
-        if not separator and self._bare_port_host:
-            host = self._bare_port_host
+        if not separator and self.bare_port_host:
+            host = self.bare_port_host
         elif host.startswith("[") and host.endswith("]") and ":" in host:
             host = host[1:-1]
         elif not re.fullmatch(r"[A-Za-z0-9._-]+", host):
@@ -305,8 +310,8 @@ class AddressesText:
     config_type = ConfigType.LIST
 
     def __init__(self, *, least_port: int = 0) -> None:
-        self._address = AddressText(least_port=least_port)
-        self.allowed = "host:port, or several of these separated by commas"
+        self._address = AddressText(least_port=least_port, bare_port_host=LOOPBACK)
+        self.allowed = f"host:port or a port alone (on {LOOPBACK}), or several of these separated by commas"
 
     def parse(self, text: str) -> tuple[Address, ...]:
         return tuple(self._address.parse(each) for each in text.split(","))

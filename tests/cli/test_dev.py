@@ -22,7 +22,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support import waiting
 from support.broker_process import free_port
 
-from walrusmq.cli.dev_addresses import FIRST_PORT, choose_ports
+from walrusmq.cli.commands import Failed
+from walrusmq.cli.dev_addresses import FIRST_PORT, DevAddresses, choose_ports
 
 PATIENCE_S = 60.0
 DEV = [sys.executable, "-m", "walrusmq", "dev"]
@@ -66,6 +67,7 @@ def test_three_nodes_serve_stop_cleanly_and_restart(tmp_path: Path) -> None:
         said = process.communicate(timeout=PATIENCE_S)[0]
         assert process.returncode == 0
         assert f"bootstrap.servers={','.join(each['listen'] for each in facts)}" in said
+        assert max(len(line) for line in said.splitlines() if "127.0.0.1" in line) <= 80
         assert not (tmp_path / "ready.json").exists()
         assert all(not Path(f"/proc/{each['pid']}").exists() for each in facts)
     with dev(tmp_path) as (_, again):
@@ -133,11 +135,21 @@ def test_the_cluster_survives_a_killed_node_which_can_be_restarted(tmp_path: Pat
         again = subprocess.Popen([sys.executable, "-m", "walrusmq", *words])
         try:
             until_brokers(admin, [1, 2, 3])
+            process.send_signal(signal.SIGINT)
+            assert process.wait(PATIENCE_S) == 0
+            assert again.wait(PATIENCE_S) == 0, "it stops with the others"
         finally:
-            again.terminate()
-            assert again.wait(PATIENCE_S) == 0
-        process.send_signal(signal.SIGINT)
-        assert process.wait(PATIENCE_S) == 0
+            again.kill()
+            again.wait()
+    late = subprocess.run(again.args, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    assert (late.returncode, "isn't running: `walrusmq dev` starts all" in late.stderr) == (1, True)
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"1": {"listen": 5}}', "[" * 100_000], ids=range(4))
+def test_a_damaged_list_of_addresses_is_reported(tmp_path: Path, content: str) -> None:
+    (tmp_path / "addresses.json").write_text(content)
+    with pytest.raises(Failed, match=r"addresses\.json is damaged"):
+        DevAddresses(tmp_path)
 
 
 def test_new_nodes_get_ports_a_hundred_apart_and_skip_those_in_use() -> None:

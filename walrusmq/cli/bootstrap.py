@@ -7,6 +7,8 @@ from typing import Any
 
 import click
 
+from walrusmq.saved_text import unquoted
+
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 """Duplicated from the broker's settings. Importing them would take a fifth of the time of a short command."""
 
@@ -29,6 +31,8 @@ def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
         return text or ""
     from walrusmq.client.addresses import address_text, parse_addresses
 
+    if text:
+        text = unquoted(text) or None  # an env file may leave quotes, or only a carriage return
     if text is None:
         from walrusmq.cli import local_brokers
 

@@ -20,9 +20,14 @@ import click
 from walrusmq.cli import REMOVED
 from walrusmq.cli.commands import Failed, command, json_option
 from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports
+from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import NODE_FACTS, JsonFile
 from walrusmq.cli.terminal import say, stop_signals
 
+EXAMPLES = """
+    walrusmq dev                                 # three nodes
+    WALRUS_MAX_SEGMENT_ENTRIES=5 walrusmq dev    # a rollover to the next node every 5 records
+"""
 DEFAULT_NODES = 3
 MAX_NODES = 9
 DEFAULT_FOLDER = "./walrus-dev"
@@ -60,7 +65,8 @@ class DevNode:
         """Start the process. Its output goes to its log. Raises OSError."""
         self.folder.mkdir(parents=True, exist_ok=True)
         self._ready_file.unlink(missing_ok=True)
-        words = [*self._serve(), "--ready-file", str(self._ready_file), "--stop-at-eof"]
+        flags = (f"--{name.replace('.', '-')}={value}" for name, value in self.settings.items())
+        words = ["serve", *flags, "--ready-file", str(self._ready_file), "--stop-at-eof"]
         if join is not None:
             words += ["--join", join]
         with self.log.open("ab") as log:
@@ -73,18 +79,16 @@ class DevNode:
                 start_new_session=True,
             )
 
-    def _serve(self) -> list[str]:
-        flags = {
-            "data-dir": str(self.folder / "data"),
-            "node-id": str(self.node_id),
-            **{name.replace("_", "-"): address for name, address in self.addresses.items()},
-        }
-        return ["serve", *(word for name, value in flags.items() for word in (f"--{name}", value))]
+    @property
+    def settings(self) -> dict[str, str]:
+        """The settings that make this node, by dotted name."""
+        addresses = {name.replace("_", "."): address for name, address in self.addresses.items()}
+        return {"data.dir": str(self.folder / "data"), "node.id": str(self.node_id), **addresses}
 
     @property
     def command(self) -> str:
         """The command that restarts this node."""
-        return shlex.join(["walrusmq", *self._serve()])
+        return shlex.join(["walrusmq", "serve", "--dev-node", str(self.folder)])
 
     def wait_ready(self) -> dict[str, Any]:
         """Wait until the node is ready. Returns the content of its ready file. Raises NodeEnded, NodeRemoved."""
@@ -134,18 +138,21 @@ class DevNode:
         self._process.stdin.close()
 
 
-@command("dev")
+@command("dev", examples=EXAMPLES)
 @click.option(
     "--nodes", "count", type=click.IntRange(1, MAX_NODES), default=DEFAULT_NODES, metavar="N", help=NODES_HELP
 )
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
-@click.option("--data-dir", default=DEFAULT_FOLDER, metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}.")
-@click.option("--ready-file", metavar="FILE", help=READY_HELP)
+@click.option(
+    "--data-dir", type=TypedPath(), default=DEFAULT_FOLDER, metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}."
+)
+@click.option("--ready-file", type=TypedPath(), metavar="FILE", help=READY_HELP)
 @json_option
 def dev(count: int, port: int | None, data_dir: str, ready_file: str | None, as_json: bool) -> int:
     """Run a cluster of several nodes on this machine.
 
-    It runs until Ctrl-C. The next start reuses the same nodes and their data.
+    It runs until Ctrl-C. The next start reuses the same nodes and their data. Each WALRUS_* variable sets a
+    setting on all nodes: `walrusmq serve --help-all` lists the settings.
     """
     folder = Path(os.path.abspath(data_dir))
     signals = stop_signals()
@@ -198,6 +205,32 @@ def _held(folder: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+def node_in(folder: Path) -> DevNode:
+    """The node of a running cluster that has this folder. Raises Failed."""
+    for node_id, addresses in DevAddresses(folder.parent).present.items():
+        if folder.name == f"node-{node_id}":
+            if _is_released(folder.parent, fcntl.LOCK_NB):
+                raise Failed(f"the cluster in {folder.parent} isn't running: `walrusmq dev` starts all its nodes")
+            return DevNode(folder, node_id, addresses)
+    raise Failed(f"{folder} isn't the folder of a node of `walrusmq dev`")
+
+
+def wait_for_end(folder: Path) -> None:
+    """Block until the command that runs the cluster in this folder has ended."""
+    _is_released(folder, 0)
+
+
+def _is_released(folder: Path, flags: int) -> bool:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH | flags)
+    except BlockingIOError:
+        return False
+    finally:
+        os.close(descriptor)
+    return True
 
 
 def _watch(
@@ -275,7 +308,8 @@ def _start(nodes: list[DevNode], addresses: DevAddresses) -> list[dict[str, Any]
 
 def _announce(folder: Path, facts: Sequence[dict[str, Any]]) -> None:
     for each in facts:
-        details = f"process {each['pid']}, overview on http://{each['http_listen']}"
+        details = f"pid {each['pid']}, overview http://{each['http_listen']}"
         say(f"node {each['node_id']} ready on {each['listen']} ({details})")
     bootstrap = ",".join(each["listen"] for each in facts)
-    say(f"bootstrap.servers={bootstrap} (data and logs in {folder}; Ctrl-C stops)")
+    say(f"Ctrl-C stops. Data and logs are in {folder}")
+    say(f"bootstrap.servers={bootstrap}")

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
 
+from walrusmq.broker.settings.value_types import AddressText
+from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import NODE_FACTS
+from walrusmq.saved_text import read_text
 
 ADDRESSES_NAME = "addresses.json"
 FIRST_PORT = 9092
@@ -25,9 +27,13 @@ class DevAddresses:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._by_id: dict[int, dict[str, str] | None] = {}
-        with contextlib.suppress(FileNotFoundError):
-            known = json.loads((folder / ADDRESSES_NAME).read_text())
-            self._by_id = {int(node_id): addresses for node_id, addresses in known.items()}
+        path = folder / ADDRESSES_NAME
+        try:
+            self._by_id = {int(node_id): _checked(each) for node_id, each in json.loads(read_text(path)).items()}
+        except FileNotFoundError:
+            pass
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+            raise Failed(f"{path} is damaged: restore it, or start another cluster with --data-dir") from None
 
     @property
     def present(self) -> dict[int, dict[str, str]]:
@@ -53,6 +59,10 @@ class DevAddresses:
         aside = self._folder / f"{ADDRESSES_NAME}.new"
         aside.write_text(json.dumps(self._by_id, indent=1) + "\n")
         os.replace(aside, self._folder / ADDRESSES_NAME)
+
+
+def _checked(addresses: dict[str, str] | None) -> dict[str, str] | None:
+    return None if addresses is None else {name: str(AddressText().parse(addresses[name])) for name in NODE_FACTS}
 
 
 def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, str]]:

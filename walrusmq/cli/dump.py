@@ -11,6 +11,7 @@ import click
 from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_in
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, command, count, json_option
+from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.record_lines import json_line, shown_line
 from walrusmq.cli.terminal import printable
 from walrusmq.client.records import Record
@@ -30,7 +31,7 @@ CODECS = {int(codec): codec.name.lower() for codec in Codec}
 
 
 @command("dump", examples=EXAMPLES)
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=TypedPath(exists=True, path_type=Path))
 @click.option("--records", "with_records", is_flag=True, help="Unpack each batch, and print its records.")
 @json_option
 def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:

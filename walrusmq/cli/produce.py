@@ -15,6 +15,7 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, show_result
 from walrusmq.cli.deliveries import Deliveries, sending
+from walrusmq.cli.paths import TypedFile
 from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, Sent
 from walrusmq.cli.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
 from walrusmq.cli.record_lines import unescaped
@@ -51,7 +52,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option("-K", "--key-separator", metavar="TEXT", help=r"Split each line into key and value here. \t is a tab.")
 @click.option("-H", "--header", "headers", multiple=True, callback=_headers, metavar="NAME=VALUE", help="A header.")
 @click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: chosen by key.")
-@click.option("--file", type=click.File("rb"), help="Send this file as one record.")
+@click.option("--file", type=TypedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump by `consume --json`, kcat or rpk, and print JSON.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")

@@ -11,6 +11,8 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,8 +25,9 @@ from walrusmq.broker.settings.value_types import Address
 from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.local_brokers import noted
 from walrusmq.cli.log_lines import log_to_stderr
+from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile, Readiness
-from walrusmq.cli.settings_command import settings_command
+from walrusmq.cli.settings_command import PRESET, settings_command
 from walrusmq.cli.terminal import say, stop_signals
 
 if TYPE_CHECKING:
@@ -33,6 +36,7 @@ if TYPE_CHECKING:
 EXAMPLES = """
     walrusmq serve                                         # on 127.0.0.1:9092, data in ./walrus-data
     walrusmq serve --listen 0.0.0.0:9092 --data-dir /data  # for other machines
+    walrusmq serve --log-retention-ms 30d                  # keep records for 30 days
 """
 
 logger = logging.getLogger("walrusmq.serve")
@@ -47,19 +51,31 @@ KEEP_FREED_S = 30.0
 NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
+def _take_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None) -> Callable[[], None] | None:
+    """Take the settings of a node of `walrusmq dev`. Returns a function that blocks until that command ends."""
+    if folder is None or ctx.resilient_parsing:
+        return None
+    from walrusmq.cli.dev import node_in, wait_for_end
+
+    node = node_in(Path(os.path.abspath(folder)))
+    ctx.meta[PRESET] = node.settings
+    return lambda: wait_for_end(node.folder.parent)
+
+
 @settings_command("serve", examples=EXAMPLES)
 @click.option("--json", "as_json", is_flag=True, help="Print the ready line as JSON.")
 @click.option("--stop-at-eof", is_flag=True, hidden=True)
-def serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
+@click.option("--dev-node", "wait_for_dev", type=TypedPath(), callback=_take_dev_node, hidden=True)
+def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Callable[[], None] | None) -> int:
     """Run a broker.
 
     This starts one node with one data folder. Any Kafka client can connect to it.
     """
     log_to_stderr(settings.log_level, settings.log_format)
-    return asyncio.run(_serve(settings, as_json, stop_at_eof))
+    return asyncio.run(_serve(settings, as_json, _wait_for_eof if stop_at_eof else wait_for_dev))
 
 
-async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
+async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[], None] | None) -> int:
     ready_file = JsonFile(settings.ready_file) if settings.ready_file else None
     try:
         if ready_file:
@@ -71,8 +87,8 @@ async def _serve(settings: Settings, as_json: bool, stop_at_eof: bool) -> int:
 
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
     _stop_at_signals()
-    if stop_at_eof:
-        threading.Thread(target=_stop_at_eof, name="input", daemon=True).start()
+    if wait_for_owner:
+        threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
     try:
         node = Node(settings)
         await node.start()
@@ -156,11 +172,15 @@ def _stop_at_signals() -> None:
     threading.Thread(target=wait, name="signals", daemon=True).start()
 
 
-def _stop_at_eof() -> None:
-    """Shut down when standard input closes. `walrusmq dev` holds the other end, so this works even if it is killed."""
+def _stop_after(wait: Callable[[], None]) -> None:
+    wait()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _wait_for_eof() -> None:
+    """Block until standard input closes. `walrusmq dev` holds the other end, so this works even if it is killed."""
     while os.read(sys.stdin.fileno(), 1):
         pass
-    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def _end_in_time() -> None:

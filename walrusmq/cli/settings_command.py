@@ -18,6 +18,7 @@ from walrusmq.broker.settings.sources import (
     Source,
     unknown_setting,
 )
+from walrusmq.broker.settings.typed_values import unit_of
 from walrusmq.broker.settings.value_types import (
     AddressesText,
     AddressText,
@@ -26,9 +27,9 @@ from walrusmq.broker.settings.value_types import (
     Decimal,
     Integer,
     SecretText,
-    ValueType,
 )
 from walrusmq.cli.commands import SHOWS_ALL, Command, Failed, Option
+from walrusmq.cli.terminal import printable
 
 MAIN_SETTINGS = (
     "data.dir",
@@ -61,10 +62,14 @@ SECTIONS = {
 
 SPELLINGS = f"""
 Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key x.y.z in a TOML file (named by --config or
-{CONFIG_VARIABLE}). Flags override the environment, which overrides the file. Sizes are in bytes, durations in ms.
+{CONFIG_VARIABLE}). Flags override the environment, which overrides the file. Sizes and durations may have units: 1GB,
+512MiB, 10s, 7d.
 """
 KAFKAS_OTHERS = "walrusmq.kafkas_others"
 """The key in the context's ``meta`` for the hidden flags, which are only added when an option isn't recognised."""
+PRESET = "walrusmq.preset"
+"""The key in the context's ``meta`` for settings that another option implies. Flags override them."""
+FILE_ENDINGS = (".toml", ".properties")
 #: Placeholders for values in the help, by what is allowed.
 PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
 
@@ -72,11 +77,24 @@ PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
 class SettingsCommand(Command):
     """Passes the command one :class:`Settings`, made of the flags, the environment and the file."""
 
+    allow_extra_args = True  # `parse_args` checks them
+
     def __init__(self, *arguments: Any, params: list[click.Parameter] | None = None, **more: Any) -> None:
         file = Option(["--config"], metavar="FILE", help="A TOML file of settings.", section="Settings")
         super().__init__(*arguments, params=[*(params or []), *_setting_options(), file], **more)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """A settings file may be named without ``--config``, as for Kafka's start script."""
+        extra = self._parse_flags(ctx, args)
+        if not extra or ctx.resilient_parsing:
+            return extra
+        is_file = extra[0].endswith(FILE_ENDINGS) or os.path.isfile(extra[0])
+        if len(extra) > 1 or not is_file or ctx.params["config"] is not None:
+            raise click.UsageError(f"got unexpected extra argument ({printable(' '.join(extra))})", ctx)
+        ctx.params["config"] = extra.pop()
+        return extra
+
+    def _parse_flags(self, ctx: click.Context, args: list[str]) -> list[str]:
         words = list(args)  # click consumes the list
         try:
             return super().parse_args(ctx, args)
@@ -97,7 +115,7 @@ class SettingsCommand(Command):
 
     def invoke(self, ctx: click.Context) -> Any:
         raise_file_limit()  # the default of max.open.files follows from it
-        given = {
+        given = ctx.meta.get(PRESET, {}) | {
             option.setting: value
             for option in self.get_params(ctx)
             if isinstance(option, SettingOption) and (value := ctx.params.pop(option.name)) is not None
@@ -138,7 +156,7 @@ def _setting_options() -> Iterator[SettingOption]:
         section = SECTIONS.get(setting.name, section)
         yield SettingOption(
             setting.name,
-            metavar=_placeholder(setting.type),
+            metavar=_placeholder(setting),
             help=_help(setting),
             section=section,
             is_rare=setting.name not in MAIN_SETTINGS,
@@ -153,10 +171,10 @@ def _kafkas_other_options() -> Iterator[SettingOption]:
         yield SettingOption(name, hidden=True)
 
 
-def _placeholder(value_type: ValueType) -> str:
-    match value_type:
+def _placeholder(setting: Setting) -> str:
+    match value_type := setting.type:
         case Integer():
-            return "N"
+            return {None: "N", "bytes": "SIZE"}.get(unit_of(setting.name), "DURATION")
         case Boolean():
             return "true|false"
         case Choice():

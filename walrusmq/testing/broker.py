@@ -26,7 +26,7 @@ from walrusmq.testing.faults import Fault, FaultPlan, Request
 from walrusmq.testing.groups import delete_groups, expire_session, groups_of, rebalance
 from walrusmq.testing.loop_thread import ANSWER_S, Forked, LoopThread
 from walrusmq.testing.records import records_of, spans_of
-from walrusmq.testing.topics import create_topic, delete_topics
+from walrusmq.testing.topics import create_topic, delete_topics, plain_configs
 
 __tracebackhide__ = True
 
@@ -196,7 +196,7 @@ class Broker(Contents):
         ``configs`` are Kafka's, with underscores for dots: ``cleanup_policy="compact"``. Raises a BrokerError that
         says what is wrong with the topic.
         """
-        named = {config.replace("_", "."): str(value) for config, value in configs.items()}
+        named = plain_configs(name, configs)
         self._ask(lambda node: create_topic(node.services, name, partitions, named))
 
     def records(self, topic: str) -> list[Record]:

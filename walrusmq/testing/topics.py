@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner, is_internal
+from walrusmq.broker.settings.sources import SettingError, as_text
+from walrusmq.broker.settings.typed_values import plain_config
 from walrusmq.client.errors import BrokerError
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
 
 if TYPE_CHECKING:
@@ -18,6 +20,15 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
 
 __tracebackhide__ = True
+
+
+def plain_configs(topic: str, given: Mapping[str, object]) -> dict[str, str]:
+    """Keyword arguments such as ``retention_ms="7d"`` as Kafka's names and plain values. Raises BrokerError."""
+    configs = {name.replace("_", "."): value for name, value in given.items()}
+    try:
+        return {name: plain_config(name, as_text(name, value, "an argument")) for name, value in configs.items()}
+    except (ValueError, SettingError) as error:
+        raise BrokerError(ErrorCode.INVALID_CONFIG, f"creating topic {topic}", str(error)) from None
 
 
 async def create_topic(node: Services, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:

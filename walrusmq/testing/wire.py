@@ -11,6 +11,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Group, Member, Span
 from walrusmq.testing.loop_thread import LoopThread
+from walrusmq.testing.topics import plain_configs
 
 __tracebackhide__ = True
 
@@ -24,7 +25,7 @@ class OverTheWire(Contents):
 
     def create_topic(self, name: str, *, partitions: int | None = None, **configs: object) -> None:
         """Create a topic, which can be used at once. Raises BrokerError."""
-        named = {config.replace("_", "."): str(value) for config, value in configs.items()}
+        named = plain_configs(name, configs)
         counts = {} if partitions is None else {"partitions": partitions}
         self._ask(lambda admin: admin.create_topic(name, configs=named, **counts))
 

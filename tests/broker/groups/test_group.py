@@ -8,7 +8,8 @@ import pytest
 
 from walrusmq.broker.groups.group import Group
 from walrusmq.broker.groups.group_messages import Reply, Store, described, stored_value
-from walrusmq.broker.groups.members import MAX_NAME_LENGTH, GroupLimits, GroupState
+from walrusmq.broker.groups.members import MAX_NAME_LENGTH, GroupLimits, GroupsMemory, GroupState
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
     CoordinatorNotAvailable,
     ErrorCode,
@@ -533,3 +534,13 @@ def test_a_member_whose_metadata_could_never_be_stored_is_refused_at_once() -> N
     answer = Driver(max_record_bytes=1000).join("a", protocols=(("range", bytes(1001)),))
     assert answer is not None
     assert answer.error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+
+
+def test_the_memory_limit_bounds_a_group_whose_size_is_unlimited() -> None:
+    assert Settings().group_max_size == GroupLimits().max_size == 2**31 - 1
+    memory = GroupsMemory(8 << 20)
+    driver = Driver(memory=memory, initial_delay_ms=60_000)
+    answers = (driver.join(f"member {number}") for number in range(10_000))
+    assert next(filter(None, answers)).error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert len(driver.group.members) > 2000
+    assert memory.used == pytest.approx(4 << 20, rel=0.01), "a client gets half"

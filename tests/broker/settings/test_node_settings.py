@@ -154,7 +154,6 @@ def test_a_file_may_use_any_spelling_that_toml_has_for_a_dotted_key(content: str
     ("content", "told"),
     [
         ("num.partitions = ", "not valid TOML"),
-        ('fsync = "never"\nfsync.interval.ms = 5', "needs quotes"),
         ("num.partitions = 1.5", "must be a whole number from 1"),
         ("num.partitions = 2030-01-01", "must be text, a number, true or false"),
         ("num.partition = 1", "did you mean num.partitions?"),
@@ -180,24 +179,16 @@ def test_a_missing_file_is_reported(tmp_path: Path) -> None:
     ("name", "text"),
     [
         ("num.partitions", "0"),
-        ("num.partitions", "1_0"),
         ("num.partitions", "٣"),
-        ("num.partitions", ""),
-        ("message.max.bytes", "1MB"),
         ("message.max.bytes", "2147483648"),
         ("log.retention.ms", "-2"),
         ("log.retention.ms", "0"),
-        ("auto.create.topics.enable", "yes"),
         ("fsync", "always"),
-        ("log.message.timestamp.type", "createtime"),
         ("cluster.id", "short"),
-        ("data.dir", " "),
         ("listen", "localhost"),
-        ("listen", ":9092"),
         ("listen", "::1:9092"),
         ("listen", "127.0.0.1:65536"),
         ("advertised.listener", "host:0"),
-        ("advertised.listener", "9092"),
     ],
 )
 def test_the_error_for_a_bad_value_has_its_name_origin_and_allowed_values(name: str, text: str) -> None:

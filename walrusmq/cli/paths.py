@@ -1,0 +1,34 @@
+"""Paths in flags and arguments. A shell leaves the ``~`` in ``--file=~/x`` and in quotes, so these types expand it."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import click
+
+from walrusmq.saved_text import expand_path
+
+
+class TypedPath(click.Path):
+    """A path as people type it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(_expanded(value), param, ctx)
+
+
+class TypedFile(click.File):
+    """A file to open, named as people type it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return super().convert(_expanded(value), param, ctx)
+
+
+def _expanded(value: Any) -> Any:
+    """A path that exists exactly as it was typed stays as it is."""
+    if not isinstance(value, str) or os.path.lexists(value):
+        return value
+    try:
+        return expand_path(value)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
