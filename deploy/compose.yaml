@@ -4,7 +4,6 @@ version: "3.7" # only docker-compose 1 needs this
 x-node: &node
   image: walrusmq
   networks: {default: {aliases: [any-node]}} # resolves to any running node
-  build: ..
   restart: unless-stopped
   stop_grace_period: 10s
   read_only: true
@@ -18,6 +17,7 @@ x-settings: &settings
 services:
   node-1:
     <<: *node
+    build: .. # only here: parallel builds of one image collide
     environment:
       <<: *settings
       WALRUS_ADVERTISED_LISTENER: localhost:9092
@@ -28,6 +28,7 @@ services:
 
   node-2:
     <<: *node
+    pull_policy: never
     environment:
       <<: *settings
       WALRUS_NODE_ID: 2
@@ -38,6 +39,7 @@ services:
 
   node-3:
     <<: *node
+    pull_policy: never
     environment:
       <<: *settings
       WALRUS_NODE_ID: 3

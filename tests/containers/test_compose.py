@@ -45,7 +45,7 @@ def compose(
     services = content["services"]
     for name in NODES:
         services[name]["image"] = image
-        del services[name]["build"]
+    del services["node-1"]["build"]
     services["prometheus"] |= {"image": base_image, "entrypoint": "/bin/prometheus"}
     services["prometheus"]["volumes"].append(f"{prometheus_program}:/bin/prometheus:ro")
     services["application"] = {
