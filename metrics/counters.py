@@ -7,6 +7,7 @@ values, a callable runs at each scrape. prometheus_client is imported at the fir
 from __future__ import annotations
 
 import sys
+import time
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -65,6 +66,9 @@ class Distribution:
             self.counts[bucket] += end - start
         self.total += sum(ordered)
 
+
+STARTED_AT_S = time.time()
+"""Stands for the start of the process where the system doesn't say."""
 
 LabelValues = tuple[str, ...]
 Value = float | Distribution

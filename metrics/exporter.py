@@ -5,7 +5,12 @@ Importing this module imports prometheus_client, which takes longer than the res
 
 from __future__ import annotations
 
+import os
+import resource
+import sys
+import time
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import accumulate
 
 from prometheus_client import ProcessCollector
@@ -20,7 +25,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 
 from walrusmq.metrics.catalogue import Kind, Metric
-from walrusmq.metrics.counters import Distribution, LabelValues, Metrics, Value
+from walrusmq.metrics.counters import STARTED_AT_S, Distribution, LabelValues, Metrics, Value
 
 END_OF_OPENMETRICS = b"# EOF\n"
 
@@ -30,7 +35,8 @@ class Exporter:
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
-        self._process = ProcessCollector(registry=None)
+        from_proc = ProcessCollector(registry=None)
+        self._process: Collector = from_proc if list(from_proc.collect()) else _PortableProcess()
 
     def render(self, accept: str) -> tuple[Iterator[bytes], str]:
         """The page and its content type, in the format that the ``Accept`` header asks for ('' if there is none).
@@ -45,6 +51,20 @@ class Exporter:
             yield encode(self._process)
 
         return pieces(), content_type
+
+
+class _PortableProcess(Collector):
+    """The metrics of this process where there is no /proc, as on macOS."""
+
+    def collect(self) -> Iterable[Family]:
+        peak_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+        max_files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        yield CounterMetricFamily("process_cpu_seconds_total", "User and system CPU time.", time.process_time())
+        yield GaugeMetricFamily("process_resident_memory_bytes", "The peak of resident memory.", peak_bytes)
+        yield GaugeMetricFamily("process_start_time_seconds", "When WalrusMQ was loaded, since 1970.", STARTED_AT_S)
+        yield GaugeMetricFamily("process_max_fds", "The limit on open file descriptors.", max_files)
+        with suppress(OSError):  # this system doesn't list them, or there is none left to do so
+            yield GaugeMetricFamily("process_open_fds", "Open file descriptors.", len(os.listdir("/dev/fd")))
 
 
 class _Collected(Collector):

@@ -30,7 +30,12 @@ CURRENT_OFFSET = Metric(
 OLDEST_OFFSET = Metric(
     "kafka_topic_partition_oldest_offset", Kind.GAUGE, "The offset of the oldest record.", _PARTITION
 )
-LEADER = Metric("kafka_topic_partition_leader", Kind.GAUGE, "The node that leads a partition now.", _PARTITION)
+LEADER = Metric(
+    "kafka_topic_partition_leader",
+    Kind.GAUGE,
+    "The node that leads a partition now. Missing while that node is down.",
+    _PARTITION,
+)
 LEADER_IS_PREFERRED = Metric(
     "kafka_topic_partition_leader_is_preferred",
     Kind.GAUGE,

@@ -120,7 +120,8 @@ class KafkaMetrics:
             if opened.leader in self._activity.nodes:  # rate() would mistake a low estimate for a reset
                 self._add(CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(OLDEST_OFFSET, labels, partition.log_start_offset)
-            self._add(LEADER, labels, opened.leader)
+            if self._image.is_live(opened.leader):  # as in kafka_exporter: alerts look for the missing series
+                self._add(LEADER, labels, opened.leader)
             self._add(LEADER_IS_PREFERRED, labels, 1)
             self._add(REPLICAS, labels, len(opened.members))
             self._add(IN_SYNC_REPLICAS, labels, in_sync)

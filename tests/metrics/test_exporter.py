@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import os
+import time
 from collections.abc import Iterable
+from functools import partial
 
+import psutil
 import pytest
+from prometheus_client import ProcessCollector
 from prometheus_client.openmetrics import parser as openmetrics_parser
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -87,3 +92,13 @@ def test_two_nodes_in_one_process_have_separate_metrics(metrics: Metrics) -> Non
     pages = [Exporter(each).render("")[0] for each in (metrics, other)]
     key = ("walrus_requests_total", (("api", "Produce"),))
     assert [text_samples(page)[key] for page in pages] == [5, 0]
+
+
+def test_the_process_has_metrics_without_proc(metrics, monkeypatch, tmp_path):
+    monkeypatch.setattr("walrusmq.metrics.exporter.ProcessCollector", partial(ProcessCollector, proc=str(tmp_path)))
+    values = {name: value for (name, _), value in text_samples(Exporter(metrics).render("")[0]).items()}
+    process = psutil.Process(os.getpid())
+    assert 0 < values["process_cpu_seconds_total"] <= time.process_time()
+    assert process.memory_info().rss / 2 < values["process_resident_memory_bytes"] < psutil.virtual_memory().total
+    assert process.create_time() - 5 < values["process_start_time_seconds"] < time.time()
+    assert 3 <= values["process_open_fds"] <= values["process_max_fds"]

@@ -16,7 +16,6 @@ from support.live_events import get
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node
 from walrusmq.broker.overview import own_activity
-from walrusmq.broker.overview.kafka_metrics import escaped
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 
@@ -156,8 +155,23 @@ async def test_a_node_reports_all_of_its_own_metrics(tmp_path: Path) -> None:
         assert 0 < values["walrus_disk_free_bytes"] <= values["walrus_disk_size_bytes"]
 
 
-async def test_names_are_escaped() -> None:
-    assert escaped('a"b\\c\nd') == 'a\\"b\\\\c\\nd'
+async def test_any_group_name_comes_back_from_the_page_as_it_is(tmp_path):
+    names = {'a"b\\c\nd', "\\n", "} 1\n# HELP", "a\rb\x00", "\u202e\u2028\x85", "__proto__"}
+    async with running_node(tmp_path) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("orders")
+        for name in names:
+            await admin.reset_group(name, {TopicPartition("orders", 0): 0})
+        _, samples = await scrape(node)
+    assert {key[1] for key in samples if key[0] == "kafka_consumergroup_members"} == names
+
+
+async def test_a_partition_whose_node_is_down_has_no_leader(tmp_path):
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "orders", 3)
+        await nodes[2].stop()
+        await until(lambda: not nodes[0].image.is_live(3))
+        _, samples = await scrape(nodes[0])
+        assert sorted(value for key, value in samples.items() if key[0] == "kafka_topic_partition_leader") == [1, 2]
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool")
