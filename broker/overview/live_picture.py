@@ -93,6 +93,8 @@ class LivePicture:
         """Partitions whose chains have changed since the last picture."""
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
+        self._failure: list[str] = []
+        """The problem to show while the picture can't be updated."""
 
     async def events(self) -> AsyncGenerator[bytes, None]:
         """Server-sent events: ``picture`` with everything, and then ``change`` each second."""
@@ -134,8 +136,12 @@ class LivePicture:
             async with self._one_by_one:
                 try:
                     await self._draw(tick)
+                    self._failure = []
                 except Exception:
                     logger.exception("couldn't update the overview page")
+                    self._failure = ["This page is out of date. The node's log says why."]
+                    self._has_other_topics = True
+                    self._number += 2  # everybody needs a whole picture
                 is_next, self._is_next = self._is_next, asyncio.Event()
                 is_next.set()
             await asyncio.sleep(max(0.0, began_s + TICK_S - loop.time()))
@@ -193,7 +199,7 @@ class LivePicture:
         image, activity, controller = self._image, self._activity, self._controller()
         return {
             "time": time(),
-            "problems": problems(image, activity, controller),
+            "problems": self._failure + problems(image, activity, controller),
             "warnings": warnings(activity, self._lags),
             "groupsLeftOut": self._groups_left_out,
             "nodes": [self._node(node_id, controller) for node_id in sorted(image.nodes)],

@@ -1,4 +1,4 @@
-"""The page for browsers: three static files, and the events that keep it up to date."""
+"""The page for browsers: its static files, and the events that keep it up to date."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ STATIC = {
         ("/", "index.html", "text/html"),
         ("/overview.js", "overview.js", "text/javascript"),
         ("/overview.css", "overview.css", "text/css"),
-        ("/uplot.js", "vendor/uPlot.iife.min.js", "text/javascript"),
-        ("/uplot.css", "vendor/uPlot.min.css", "text/css"),
+        ("/cluster.js", "cluster.js", "text/javascript"),
+        ("/elements.js", "elements.js", "text/javascript"),
     )
 }
 """Body and content type by path."""

@@ -58,4 +58,4 @@ def _what_waits_for(image: ClusterImage, node_id: int) -> str:
     stuck = [f"{count} partition{'s' if count > 1 else ''} can't be written"] if count else []
     if len(led) > count:
         stuck.append("some consumer groups are unavailable")
-    return " and ".join(stuck or ["its records can't be read"])
+    return ", ".join(stuck) + (", and " if stuck else "") + "its records can't be read"

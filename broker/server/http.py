@@ -276,7 +276,11 @@ class HttpConnection(asyncio.Protocol):
         request.peer = self.peer.rpartition(":")[0]
         response = await self._server.respond(request)
         if response.stream is not None:
-            await self._send_stream(request, response, response.stream)
+            try:
+                await self._send_stream(request, response, response.stream)
+            except Exception:
+                logger.exception("the page %s failed", request.path)
+                self.abort()
             return
         self._is_answering = False
         self.answers += 1

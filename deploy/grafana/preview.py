@@ -1,11 +1,12 @@
 """Pictures of the dashboards without Grafana: ``PYTHONPATH=tests python deploy/grafana/preview.py``.
 
 This runs a busy cluster for ten minutes, in which a consumer group stops and comes back. Then Chromium draws each
-dashboard from its JSON and Prometheus' answers, into ``docs/pictures/``.
+dashboard from its JSON and Prometheus' answers, into ``docs/pictures/``. It needs npm, to install uPlot.
 """
 
 from __future__ import annotations
 
+import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -16,23 +17,33 @@ from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
 from support.shop import SETTINGS, open_shop
 
 PICTURES = DEPLOY.parent / "docs" / "pictures"
+UPLOT = "uplot@1.6.32"
 INTERVAL_S = 5
 WARM_UP_S = 70
 #: The members of the group "billing", and for how many seconds.
 STORY = ((1, 220), (0, 110), (2, 210))
 
 
-def draw(prometheus: Prometheus, times: range) -> None:
+def install_uplot(folder: Path) -> Path:
+    """Install the chart library that Grafana uses, and return the folder with its files."""
+    subprocess.run(["npm", "install", "--ignore-scripts", "--no-audit", "--prefix", folder, UPLOT], check=True)
+    return folder / "node_modules" / "uplot" / "dist"
+
+
+def draw(prometheus: Prometheus, times: range, uplot: Path) -> None:
     with browser_page(1500, 600) as page:
         for name, board in BOARDS.items():
             variables = prometheus.variables(board)
             answers = [prometheus.panel(panel, variables, times) for panel in board["panels"]]
             page.goto(Path(__file__).absolute().with_suffix(".html").as_uri())
+            page.add_style_tag(path=uplot / "uPlot.min.css")
+            page.add_script_tag(path=uplot / "uPlot.iife.min.js")
             page.evaluate("all => draw(...all)", [board, variables, list(times), answers])
             page.screenshot(path=PICTURES / f"board-{name}.png", full_page=True)
 
 
 def main(folder: Path) -> None:
+    uplot = install_uplot(folder / "npm")
     with (
         cluster(folder, 3, settings=SETTINGS) as nodes,
         running_prometheus(folder / "prometheus", [node.http for node in nodes.nodes.values()], INTERVAL_S) as scraper,
@@ -43,7 +54,7 @@ def main(folder: Path) -> None:
         for members, seconds in STORY:
             shop.members["billing"] = members
             time.sleep(seconds)
-        draw(scraper, range(began, int(time.time()), INTERVAL_S))
+        draw(scraper, range(began, int(time.time()), INTERVAL_S), uplot)
 
 
 if __name__ == "__main__":

@@ -1,199 +1,34 @@
 // The page of a node: it draws what /live sends. Names and values from the cluster are only ever set as text.
 
+import { cluster, lagOf, remember, sum, takeChange, takePicture } from "/cluster.js"
+import { Chart, command, drawSpark, isolated, make, plural, short, size, spark } from "/elements.js"
+
 const PARTITIONS_SHOWN = 12   // of each topic, until somebody asks for all
 const TOPICS_SHOWN = 30
-const HISTORY_SECONDS = 300
-const RATE_SECONDS = 5
 const RETRY_MS = 2000
 const COLOURS = 8
-const LAG_COLOURS = ["#9461cf", "#d5507c", "#2f9fc2", "#a3961c", "#8a7360"]  // one for each group in the chart
+const SILENCE_MS = 15_000     // a node sends something each second
+const GROUPS_IN_CHART = 5
 
 const $ = id => document.getElementById(id)
 
-/** An element with properties, and with children that are elements or text. */
-function make(tag, properties = {}, ...children) {
-  const element = Object.assign(document.createElement(tag), properties)
-  element.append(...children.filter(child => child !== null))
-  return element
-}
-
 const colour = nodeId => `n${(Math.max(nodeId, 1) - 1) % COLOURS + 1}`
-const plural = (count, word) => `${count.toLocaleString("en")} ${word}${count === 1 ? "" : "s"}`
-const sum = numbers => numbers.reduce((total, number) => total + number, 0)
 
-/** A number that is read at a glance, with three digits at least: 1,234 or 12.3k or 1.23M. */
-function short(number) {
-  if (number < 9999.5) return Math.round(number).toLocaleString("en")
-  let step = 0
-  while (number >= 999.5 && step < 4) { number /= 1000; step++ }
-  return number.toPrecision(3).replace(/e.*/, "") + " kMGT"[step]
+/** How a name is typed in a shell. Invisible characters are spelled out, since a terminal would act on them. */
+function quoted(name) {
+  if (/^[\w.-]+$/.test(name)) return name
+  const spelled = character => [...new TextEncoder().encode(character)].map(byte => `\\x${byte.toString(16).padStart(2, "0")}`).join("")
+  const invisible = /[\p{C}\p{Zl}\p{Zp}]/gu
+  if (name.search(invisible) < 0) return `'${name.replaceAll("'", "'\\''")}'`
+  return `$'${name.replace(/['\\]/g, "\\$&").replace(invisible, spelled)}'`
 }
 
-/** Bytes, for example 12.3 kB. */
-function size(bytes) {
-  let step = 0
-  while (bytes >= 999.5 && step < 5) { bytes /= 1000; step++ }
-  return `${step && bytes < 99.95 ? bytes.toPrecision(3) : Math.round(bytes)} ${["B", "kB", "MB", "GB", "TB", "PB"][step]}`
+/** A command about a topic or group. A name that looks like an option goes after all options. */
+function commandLine(words, name, options = "", argument = "") {
+  const named = quoted(name) + argument, rest = options + bootstrapOption()
+  return name.startsWith("-") ? `walrusmq ${words}${rest} -- ${named}` : `walrusmq ${words} ${named}${rest}`
 }
 
-// ---- What is known
-
-/** What a number was at each of the last seconds. */
-class History {
-  constructor() { this.points = [] }
-
-  add(time, value) {
-    this.points.push([time, value])
-    while (this.points[0][0] < time - HISTORY_SECONDS) this.points.shift()
-  }
-
-  /** How fast it has grown, per second. */
-  rate() {
-    const last = this.points.at(-1)
-    const first = this.points.find(([time]) => time >= (last?.[0] ?? 0) - RATE_SECONDS)
-    return first && last[0] > first[0] ? Math.max(0, last[1] - first[1]) / (last[0] - first[0]) : 0
-  }
-
-  /** The values or, of something that only grows, its growth per second, in steps of some seconds. */
-  series(grows) {
-    const step = RATE_SECONDS, steps = []
-    for (const [time, value] of this.points) {
-      if (!steps.length || time - steps.at(-1)[0] >= step) steps.push([time, value])
-    }
-    if (!grows) return steps.map(([, value]) => value)
-    return steps.slice(1).map(([time, value], at) => Math.max(0, value - steps[at][1]) / (time - steps[at][0]))
-  }
-}
-
-const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History() }
-
-/** What has been written to a partition since it looked like `before`. */
-function written(before, after) {
-  const [id, , , end, bytes] = before.open
-  const sealed = after.sealed.filter(segment => segment[0] >= id)
-  return {
-    records: Math.max(0, after.open[3] - end),
-    bytes: Math.max(0, sum(sealed.map(segment => segment[4])) + after.open[4] - bytes),
-  }
-}
-
-class Topic {
-  constructor(name, facts) {
-    Object.assign(this, { name, total: { records: 0, bytes: 0 }, records: new History(), bytes: new History() })
-    this.take(facts)
-  }
-
-  take(facts) {
-    facts.chains.forEach((chain, index) => this.chains?.[index] && this.#count(this.chains[index], chain))
-    Object.assign(this, facts)
-  }
-
-  setChain(index, chain) {
-    if (this.chains[index]) this.#count(this.chains[index], chain)
-    this.chains[index] = chain
-  }
-
-  setEnd(index, id, end, bytes) {
-    const chain = this.chains[index]
-    if (chain?.open[0] === id) this.setChain(index, { ...chain, open: [...chain.open.slice(0, 3), end, bytes] })
-  }
-
-  #count(before, after) {
-    const more = written(before, after)
-    this.total.records += more.records
-    this.total.bytes += more.bytes
-  }
-
-  get stored() {
-    return sum(this.chains.map(({ older, sealed, open }) =>
-      sum(older.map(row => row[3])) + sum(sealed.map(row => row[4])) + open[4]))
-  }
-
-  get entries() { return sum(this.chains.map(({ start, open }) => Math.max(0, open[3] - start))) }
-
-  lagOf(group) {
-    const [indexes, offsets] = group.committed[this.name] ?? [[], []]
-    return sum(indexes.map((index, at) => Math.max(0, (this.chains[index]?.open[3] ?? 0) - offsets[at])))
-  }
-}
-
-const lagOf = group => sum(Object.keys(group.committed).map(name => cluster.topics.get(name)?.lagOf(group) ?? 0))
-
-function takeFacts(facts) {
-  const { time, problems, warnings, nodes, groupsLeftOut } = facts
-  Object.assign(cluster, { time, problems, warnings, nodes, groupsLeftOut })
-  for (const [name, group] of Object.entries(facts.groups)) {
-    if (group === null) cluster.groups.delete(name)
-    else cluster.groups.set(name, Object.assign(cluster.groups.get(name) ?? { lag: new History() }, group))
-  }
-}
-
-function remember() {
-  for (const topic of cluster.topics.values()) {
-    topic.records.add(cluster.time, topic.total.records)
-    topic.bytes.add(cluster.time, topic.total.bytes)
-  }
-  for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group))
-  cluster.received.add(cluster.time, sum(cluster.nodes.map(node => node.received ?? 0)))
-  cluster.sent.add(cluster.time, sum(cluster.nodes.map(node => node.sent ?? 0)))
-}
-
-function takePicture(picture) {
-  Object.assign(cluster, { id: picture.cluster, node: picture.node, bootstrap: picture.bootstrap, topicsLeftOut: picture.topicsLeftOut })
-  for (const name of cluster.topics.keys()) if (!(name in picture.topics)) cluster.topics.delete(name)
-  for (const name of cluster.groups.keys()) if (!(name in picture.groups)) cluster.groups.delete(name)
-  for (const [name, facts] of Object.entries(picture.topics)) {
-    if (cluster.topics.has(name)) cluster.topics.get(name).take(facts)
-    else cluster.topics.set(name, new Topic(name, facts))
-  }
-  takeFacts(picture)
-}
-
-function takeChange(change) {
-  takeFacts(change)
-  for (const [name, chains] of Object.entries(change.chains)) {
-    for (const [index, chain] of Object.entries(chains)) cluster.topics.get(name)?.setChain(Number(index), chain)
-  }
-  for (const [name, numbers] of Object.entries(change.ends)) {
-    for (let at = 0; at < numbers.length; at += 4) cluster.topics.get(name)?.setEnd(...numbers.slice(at, at + 4))
-  }
-}
-
-// ---- Small drawings
-
-function drawSpark(svg, values) {
-  const top = 1.2 * Math.max(...values, 1), step = 90 / Math.max(values.length - 1, 11)
-  const points = values.map((value, at) => `${(90 - (values.length - 1 - at) * step).toFixed(1)} ${(20 - 20 * value / top).toFixed(1)}`)
-  const [area, line] = svg.children
-  line.setAttribute("d", points.length > 2 ? `M${points.join("L")}` : "")
-  area.setAttribute("d", points.length > 2 ? `M${points.join("L")}V20H${points[0].split(" ")[0]}Z` : "")
-}
-
-function spark() {
-  const svg = document.createElementNS("http://www.w3.org/2000/svg", "svg")
-  svg.setAttribute("class", "spark")
-  svg.setAttribute("viewBox", "0 0 90 20")
-  svg.setAttribute("aria-hidden", "true")
-  for (const name of ["area", "line"]) {
-    svg.append(document.createElementNS("http://www.w3.org/2000/svg", "path"))
-    svg.lastChild.setAttribute("class", name)
-  }
-  return svg
-}
-
-function command(what, text) {
-  const button = make("button", { type: "button", title: "Copy" }, make("code", {}, text))
-  button.onclick = async () => {
-    // without https there is no clipboard, except on localhost: then the text is selected for the user to copy
-    if (navigator.clipboard) await navigator.clipboard.writeText(text)
-    else getSelection().selectAllChildren(button.firstChild)
-    button.classList.toggle("copied", Boolean(navigator.clipboard))
-  }
-  return make("div", { className: "command" }, make("span", {}, what), button)
-}
-
-/** How a name is typed in a shell. */
-const quoted = name => /^[\w.-]+$/.test(name) ? name : `'${name.replaceAll("'", "'\\''")}'`
 const bootstrapOption = () => cluster.bootstrap === "127.0.0.1:9092" ? "" : ` -b ${cluster.bootstrap}`
 
 // ---- The segment map
@@ -227,11 +62,12 @@ class Strip {
     for (const [id, block] of this.blocks) if (!present.has(id)) { block.remove(); this.blocks.delete(id) }
     for (const [id, holder, first, end, bytes] of sealed) {
       const block = this.#block(id, holder)
-      block.classList.remove("open")
+      block.classList.remove("open", "unused")
       block.classList.toggle("short", this.#share(end - first, bytes) < .5)
     }
     const last = this.#block(open[0], open[1])
     last.classList.add("open")
+    last.classList.toggle("unused", open[3] === open[2])
     const share = this.#share(open[3] - open[2], open[4])
     requestAnimationFrame(() => {
       last.classList.remove("coming")
@@ -251,12 +87,12 @@ class Strip {
   #drawReaders({ sealed, open }) {
     const present = new Set()
     for (const [name, group] of cluster.groups) {
-      const [indexes, offsets] = group.committed[this.topic.name] ?? [[]]
+      const [indexes, offsets] = group.committed.get(this.topic.name) ?? [[]]
       const offset = offsets?.[indexes.indexOf(this.index)]
       if (offset === undefined) continue
       const [id, , first, end] = sealed.find(segment => offset < segment[3]) ?? open
       if (offset < first) continue  // in one of the older segments
-      if (!this.readers.has(name)) this.readers.set(name, make("u"))
+      if (!this.readers.has(name)) this.readers.set(name, make("u", { title: name }))
       const line = this.readers.get(name), block = this.blocks.get(id)
       if (line.parentNode !== block) block.append(line)
       const share = Math.min(1, (offset - first) / Math.max(end - first, 1))
@@ -325,7 +161,7 @@ class Card {
     this.topic = topic
     this.strips = new Map()
     this.showsAll = false
-    this.numbers = Object.fromEntries(["records", "bytes", "stored", "lag"].map(name => [name, make("b")]))
+    this.numbers = Object.fromEntries(["records", "bytes", "entries", "stored", "lag"].map(name => [name, make("b")]))
     const number = (name, unit) => make("span", { className: "number" }, this.numbers[name], ` ${unit}`)
     this.opener = make("button", { type: "button", onclick: () => this.toggle() }, topic.name)
     this.opener.setAttribute("aria-expanded", "false")
@@ -336,7 +172,7 @@ class Card {
     this.panel = make("div", { className: "panel", hidden: true })
     this.element = make("article", { className: "topic" },
       make("div", { className: "line" }, make("h3", {}, this.opener), this.spark,
-        number("records", "records/s"), number("bytes", ""), number("stored", "stored"), this.lag),
+        number("records", "records/s"), number("bytes", ""), number("entries", "offsets"), number("stored", "stored"), this.lag),
       this.partitions, this.rest, this.panel)
   }
 
@@ -344,8 +180,9 @@ class Card {
     const { topic, numbers } = this
     numbers.records.textContent = short(topic.records.rate())
     numbers.bytes.textContent = `${size(topic.bytes.rate())}/s`
+    numbers.entries.textContent = short(topic.entries)
     numbers.stored.textContent = size(topic.stored)
-    const lags = [...cluster.groups.values()].filter(group => topic.name in group.committed).map(group => topic.lagOf(group))
+    const lags = [...cluster.groups.values()].filter(group => group.committed.has(topic.name)).map(group => topic.lagOf(group))
     this.lag.hidden = !lags.length
     numbers.lag.textContent = short(Math.max(0, ...lags))
     drawSpark(this.spark, topic.records.series(true))
@@ -367,16 +204,16 @@ class Card {
     this.panel.hidden = !opens
     this.opener.setAttribute("aria-expanded", String(opens))
     if (!opens) return
-    const name = quoted(this.topic.name), option = bootstrapOption()
+    const { name } = this.topic
     this.records = make("div", { className: "records" })
     this.panel.replaceChildren(
       make("h4", {}, "Last records ", make("button", { type: "button", onclick: () => this.readRecords() }, "read again")),
       this.records,
       make("h4", {}, "In a terminal"),
-      command("Follow its records", `walrusmq consume ${name} --follow --last 10${option}`),
-      command("Send one", `walrusmq produce ${name} hello${option}`),
-      command("Show offsets and leaders", `walrusmq topics describe ${name}${option}`),
-      command("Roll it over to other nodes", `walrusmq rollover ${name}${option}`))
+      command("Follow its records", commandLine("consume", name, " --follow --last 10")),
+      command("Send one", commandLine("produce", name, "", " hello")),
+      command("Show offsets and leaders", commandLine("topics describe", name)),
+      command("Roll it over to other nodes", commandLine("rollover", name)))
     this.readRecords()
   }
 
@@ -387,8 +224,9 @@ class Card {
     if (!answer?.ok) return say(answer ? await answer.text() : "This node doesn't answer.")
     const records = await answer.json()
     if (!records.length) return say("None yet.")
-    this.records.replaceChildren(make("table", {}, ...records.map(({ partition, offset, time, key, value }) => make("tr", {},
-      make("td", { className: "quiet" }, `${partition}/${offset}`), make("td", { className: "quiet" }, new Date(time).toLocaleTimeString("en-GB")),
+    const heads = ["partition/offset", "time", "key", "value"].map(head => make("th", { scope: "col" }, head))
+    this.records.replaceChildren(make("table", {}, make("tr", {}, ...heads), ...records.map(({ partition, offset, time, key, value }) => make("tr", {},
+      make("td", { className: "quiet" }, `${partition}/${offset}`), make("td", { className: "quiet" }, new Date(time).toLocaleString("sv")),
       make("td", {}, key ?? "–"), make("td", {}, value ?? "deleted")))))
   }
 }
@@ -427,6 +265,18 @@ function drawWelcome(isEmpty, wanted) {
 
 // ---- Everything else
 
+/** Show lines of class and text at the top. */
+function showHealth(lines) {
+  document.title = lines[0][0] === "bad" ? "(!) WalrusMQ" : "WalrusMQ"
+  const told = lines.map(([, text]) => text).join("\n")
+  if ($("health").dataset.told === told) return  // a screen reader reads it again only if it has changed
+  $("health").dataset.told = told
+  $("health").replaceChildren(...lines.map(([className, text]) => {
+    const [, group, rest] = text.match(/^Group (.*)( is [\w ]+ behind in .*)$/s) ?? []
+    return make("p", { className }, ...rest ? ["Group ", isolated(group), rest] : [text])
+  }))
+}
+
 function drawHealth() {
   const { problems, warnings, nodes, topics } = cluster
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
@@ -434,12 +284,7 @@ function drawHealth() {
   const well = `${warnings.length ? "Serving clients" : "All is well"}: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
   const lines = [...problems.map(text => ["bad", text]), ...warnings.map(text => ["warn", text])]
   if (!problems.length) lines.unshift(["good", well])
-  const told = lines.map(([, text]) => text).join("\n")
-  if ($("health").dataset.told !== told) {  // a screen reader reads it again only if it has changed
-    $("health").dataset.told = told
-    $("health").replaceChildren(...lines.map(([className, text]) => make("p", { className }, text)))
-  }
-  document.title = problems.length ? `(!) WalrusMQ` : "WalrusMQ"
+  showHealth(lines)
   $("where").textContent = `node ${cluster.node} of cluster ${cluster.id}`
   const records = sum([...topics.values()].map(topic => topic.records.rate()))
   const totals = { "records/s": short(records), received: `${size(cluster.received.rate())}/s`, sent: `${size(cluster.sent.rate())}/s`,
@@ -458,7 +303,7 @@ function holdings() {
     for (const { older, sealed, open } of topic.chains) {
       for (const [id, segments, , bytes] of older) add(id, segments, bytes)
       for (const [, id, , , bytes] of sealed) add(id, 1, bytes)
-      add(open[1], 1, open[4], 1)
+      add(open[1], 1, open[4], topic.internal ? 0 : 1)
     }
   }
   return held
@@ -486,52 +331,32 @@ function drawNodes() {
       led, segments, size(bytes), total ? `${size(free)} of ${size(total)}` : "–", node.connections ?? "–", node.version]
   })
   drawTable($("nodes"), ["node", "state", "leads", "segments", "holds", "free disk", "connections", "version"], rows)
+  cluster.nodes.forEach(({ id, state }) => nodeNames.get(id).closest("tr").classList.toggle("bad", state === "down" || state === "silent"))
 }
 
 function drawGroups() {
   const groups = [...cluster.groups].map(([name, group]) => ({ name, group, lag: lagOf(group) })).sort((a, b) => b.lag - a.lag || a.name.localeCompare(b.name))
   const rows = groups.map(({ name, group, lag }) => {
     group.line ??= spark()
-    group.opener ??= make("button", { type: "button", onclick: () => { chosenGroup = chosenGroup === name ? null : name; drawGroups() } }, name)
+    group.opener ??= make("button", { type: "button", onclick: () => { chosenGroup = chosenGroup === name ? null : name; drawGroups() } }, isolated(name))
     group.opener.setAttribute("aria-expanded", String(chosenGroup === name))
     drawSpark(group.line, group.lag.series(false))
-    return [group.opener, Object.keys(group.committed).sort().join(", "), group.members.length ? plural(group.members.length, "member") : "no members",
+    return [group.opener, [...group.committed.keys()].sort().join(", "), group.members.length ? plural(group.members.length, "member") : "no members",
       group.state, group.line, lag.toLocaleString("en")]
   })
   if (rows.length) drawTable($("groups"), ["group", "reads", "members", "state", "lag, last 5 minutes", "lag"], rows)
   else $("groups").replaceChildren(make("p", { className: "empty" }, "No consumer group has committed anything yet."))
   $("more-groups").textContent = cluster.groupsLeftOut ? `${plural(cluster.groupsLeftOut, "more group")}: \`walrusmq groups list\` shows them all.` : ""
   drawGroup()
-  drawLag(groups.slice(0, LAG_COLOURS.length).map(({ name }) => name).sort())
+  drawLag(groups.slice(0, GROUPS_IN_CHART).map(({ name }) => name).sort())
 }
 
-let lagChart = null
+const lagChart = new Chart($("lag-chart"))
 
 /** The lag of these groups over the last minutes. */
 function drawLag(names) {
   $("lag").hidden = !names.length
-  if (!names.length) return
-  const place = $("lag-chart"), shape = JSON.stringify([names, place.clientWidth])
-  const data = uPlot.join(names.map(name => [0, 1].map(column => cluster.groups.get(name).lag.points.map(point => point[column]))))
-  if (place.dataset.shape === shape) return lagChart.setData(data)
-  place.dataset.shape = shape
-  lagChart?.destroy()
-  const themed = name => () => getComputedStyle(place).getPropertyValue(name)
-  const axis = { stroke: themed("--quiet"), grid: { stroke: themed("--line"), width: 1 }, ticks: { show: false } }
-  const clock = time => new Date(time * 1000).toLocaleTimeString("en-GB")
-  // The legend has the values under the pointer, or else the latest.
-  const value = format => (chart, _, series, at) => format(chart.data[series]?.at(at ?? -1) ?? 0)
-  lagChart = new uPlot({
-    width: place.clientWidth,
-    height: 170,
-    cursor: { y: false, drag: { x: false } },
-    scales: {
-      x: { range: (_, first) => [Math.min(first, cluster.time - 60), cluster.time] },
-      y: { range: (_, low, high) => [0, Math.max(10, 1.1 * high)] },
-    },
-    axes: [{ ...axis, size: 28, space: 100, values: (_, ticks) => ticks.map(clock) }, { ...axis, values: (_, ticks) => ticks.map(short) }],
-    series: [{ value: value(clock) }, ...names.map((label, at) => ({ label, stroke: LAG_COLOURS[at], width: 2, points: { show: false }, value: value(short) }))],
-  }, data, place)
+  if (names.length) lagChart.draw(names.map(name => ({ name, points: cluster.groups.get(name).lag.points })))
 }
 
 let chosenGroup = null
@@ -541,16 +366,17 @@ function drawGroup() {
   const place = $("group"), group = cluster.groups.get(chosenGroup)
   place.hidden = !group
   if (!group) return
-  const name = quoted(chosenGroup), option = bootstrapOption()
   if (place.dataset.name !== chosenGroup) {
     place.dataset.name = chosenGroup
     place.replaceChildren(make("p", { className: "quiet" }),
-      command("Show the lag of each partition", `walrusmq groups describe ${name}${option}`),
-      command("Start over (stop its members first)", `walrusmq groups reset ${name} --to earliest${option}`))
+      command("Show the lag of each partition", commandLine("groups describe", chosenGroup)),
+      command("Start over (stop its members first)", commandLine("groups reset", chosenGroup, " --to earliest")))
   }
-  const hosts = group.members.map(([client, host]) => `${client} at ${host.replace("/", "")}`).join(", ")
-  const text = `${chosenGroup}: ${hosts || "nobody is reading"}.`
-  if (place.firstChild.textContent !== text) place.firstChild.textContent = text
+  const members = JSON.stringify(group.members)
+  if (place.firstChild.dataset.members === members) return
+  place.firstChild.dataset.members = members
+  const hosts = group.members.flatMap(([client, host], at) => [at ? ", " : "", isolated(client), ` at ${host.replace("/", "")}`])
+  place.firstChild.replaceChildren(isolated(chosenGroup), ": ", ...hosts, hosts.length ? "." : "nobody is reading.")
 }
 
 /** Change only the cells that differ: what has the keyboard's focus stays. */
@@ -578,29 +404,40 @@ function draw() {
 
 // ---- The connection. A page in the background has none.
 
-let source = null
+let source = null, timer = null
+
+function disconnect() {
+  source?.close()
+  clearTimeout(timer)
+}
+
+/** Say that what is shown can't be trusted, and start again with a whole picture. */
+function giveUp(why) {
+  disconnect()
+  document.body.classList.add("lost")
+  showHealth([["bad", `${why} Trying again…`]])
+  timer = setTimeout(() => document.hidden || connect(), RETRY_MS)
+}
 
 function connect() {
-  source?.close()
+  disconnect()
   source = new EventSource("/live")
+  const lost = () => giveUp("This node doesn't answer.")
   const taking = take => event => {
+    clearTimeout(timer)
+    timer = setTimeout(lost, SILENCE_MS)
     take(JSON.parse(event.data))
     remember()
-    document.body.classList.remove("lost")
     draw()
+    document.body.classList.remove("lost")
   }
   source.addEventListener("picture", taking(takePicture))
   source.addEventListener("change", taking(takeChange))
-  source.onerror = () => {
-    source.close()
-    document.body.classList.add("lost")
-    $("health").dataset.told = ""
-    $("health").replaceChildren(make("p", { className: "bad" }, "This node doesn't answer. Trying again…"))
-    setTimeout(() => document.hidden || connect(), RETRY_MS)
-  }
+  source.onerror = lost
 }
 
-document.addEventListener("visibilitychange", () => document.hidden ? source?.close() : connect())
+addEventListener("error", event => giveUp(`This page couldn't be drawn (${event.message}).`))
+document.addEventListener("visibilitychange", () => document.hidden ? disconnect() : connect())
 $("filter").oninput = drawTopics
 $("facts").textContent = INTRODUCTION
 connect()

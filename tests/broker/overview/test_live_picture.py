@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce, running_node, until
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import watching
+
+from walrusmq.broker.overview import live_picture
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -70,7 +74,10 @@ async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: P
             told = (await events.next())[1]
             while told["nodes"][2]["state"] != "down":
                 told = (await events.next())[1]
-            assert "Node 3 is down: 1 partition can't be written. Start it again." in told["problems"]
+            assert (
+                "Node 3 is down: 1 partition can't be written, and its records can't be read. Start it again."
+                in told["problems"]
+            )
 
 
 async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
@@ -103,3 +110,19 @@ async def test_a_stop_doesnt_wait_for_open_pages(tmp_path: Path) -> None:
         await events.next()
         await node.stop()
         assert not node.is_stuck
+
+
+async def test_a_failure_to_update_the_picture_reaches_the_page(tmp_path, monkeypatch):
+    monkeypatch.setattr(live_picture, "TICK_S", 0.01)
+    async with running_node(tmp_path) as node, watching(node) as events, asyncio.timeout(10):
+        with monkeypatch.context() as broken:
+            broken.delattr(ClusterActivity, "refresh")
+            while not (problems := (await events.next())[1]["problems"]):
+                continue
+        assert problems == ["This page is out of date. The node's log says why."]
+        while (await events.next())[1]["problems"]:
+            continue
+        monkeypatch.delattr(live_picture.LivePicture, "_facts")
+        with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):  # noqa: PT012
+            while True:
+                await events.next()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import time
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -11,11 +12,28 @@ from support.broker_process import installed_command
 from support.browser import CHROMIUM, browser_page
 from support.clusters import cluster, eventually
 
-from walrusmq.blocking import Admin, Producer
+from walrusmq.blocking import Admin, Consumer, Producer
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240), pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium")]
 
 HOSTILE = "<img src=x onerror=alert(1)>"
+TOPICS = ("constructor", "__proto__", "toString", "-x", "1")
+GROUPS = (
+    "constructor",
+    "__proto__",
+    "right\u202eleft",
+    "\u2069\u2029\u202eout",
+    "-x",
+    "it's\n\x1b[2J\\",
+    "long" * 60,
+)
+#: Whether the last two characters of each element that has a name in it run from left to right.
+ENDS_FORWARDS = """elements => elements.map(element => {
+  element.normalize()
+  const text = element.lastChild, range = new Range()
+  const left = at => (range.setStart(text, at), range.setEnd(text, at + 1), range.getBoundingClientRect().left)
+  return left(text.length - 3) < left(text.length - 2)
+})"""
 
 
 def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: Path) -> None:
@@ -47,7 +65,7 @@ def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: P
         with Admin(bootstrap) as admin:
             admin.reset_group(HOSTILE, "earliest", "orders")
         see("#health .warn", f"Group {HOSTILE} is 2 hours behind in orders. None of its consumers is running.")
-        see("#lag-chart .u-legend", HOSTILE)
+        see("#lag-chart li", HOSTILE)
         assert page.locator("img").count() == 0
 
         background = "getComputedStyle(document.body).backgroundColor"
@@ -59,3 +77,40 @@ def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: P
 
         nodes.nodes[3].stop()
         see("#health .bad", "Node 3 is down")
+
+
+def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
+    with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
+        with Producer(nodes.bootstrap) as producer:
+            for topic in TOPICS:
+                producer.send(topic, "old", timestamp_ms=int(time.time() - 7200) * 1000)
+        for group in GROUPS:
+            admin.reset_group(group, "earliest" if "\u202e" in group else "latest", "1")
+        with Consumer(nodes.bootstrap, "__proto__", group="toString", client_id="\u202eclient") as consumer:
+            next(iter(consumer))
+            page.goto(f"http://{nodes.nodes[1].http}/")
+            page.locator("#groups button", has_text="toString").click()
+            assert page.eval_on_selector_all("#group p", ENDS_FORWARDS) == [True]
+        page.locator("#health .warn bdi").nth(1).wait_for()
+        assert page.eval_on_selector_all("#health .warn:has(bdi)", ENDS_FORWARDS) == [True, True]
+        assert sorted(page.locator(".topic h3").all_text_contents()) == sorted(TOPICS)
+        assert sorted(page.locator("#groups bdi").all_text_contents()) == sorted((*GROUPS, "toString"))
+        assert page.evaluate("document.documentElement.scrollWidth") <= 1280
+
+        for group in GROUPS:
+            page.eval_on_selector_all(
+                "#groups bdi", "(all, name) => all.find(each => each.title === name).click()", group
+            )
+            line = page.locator("#group code").first.text_content()
+            assert line.isprintable()
+            words = subprocess.run(["bash", "-c", f"printf '%s\\0' {line}"], capture_output=True, check=True).stdout
+            assert ("--" if group == "-x" else "describe", group) in pairwise(words.decode().split("\0"))
+
+        admin.delete_topic("constructor")
+        page.locator(".topic h3", has_text="constructor").wait_for(state="detached")
+
+        page.evaluate(
+            "addEventListener('error', event => event.preventDefault()); document.getElementById('nodes').remove()"
+        )
+        page.locator("#health .bad", has_text="This page couldn't be drawn").wait_for()
+        assert page.locator("#health .good").count() == 0

@@ -1,0 +1,128 @@
+// What the page knows of the cluster. Users choose the names, so they are keys of maps, never of plain objects.
+
+const HISTORY_SECONDS = 300
+const RATE_SECONDS = 5
+
+export const sum = numbers => numbers.reduce((total, number) => total + number, 0)
+
+/** What a number was at each of the last seconds. */
+class History {
+  constructor() { this.points = [] }
+
+  add(time, value) {
+    this.points.push([time, value])
+    while (this.points[0][0] < time - HISTORY_SECONDS) this.points.shift()
+  }
+
+  /** How fast it has grown, per second. */
+  rate() {
+    const last = this.points.at(-1)
+    const first = this.points.find(([time]) => time >= (last?.[0] ?? 0) - RATE_SECONDS)
+    return first && last[0] > first[0] ? Math.max(0, last[1] - first[1]) / (last[0] - first[0]) : 0
+  }
+
+  /** The values or, of something that only grows, its growth per second, in steps of some seconds. */
+  series(grows) {
+    const step = RATE_SECONDS, steps = []
+    for (const [time, value] of this.points) {
+      if (!steps.length || time - steps.at(-1)[0] >= step) steps.push([time, value])
+    }
+    if (!grows) return steps.map(([, value]) => value)
+    return steps.slice(1).map(([time, value], at) => Math.max(0, value - steps[at][1]) / (time - steps[at][0]))
+  }
+}
+
+export const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History() }
+
+/** What has been written to a partition since it looked like `before`. */
+function written(before, after) {
+  const [id, , , end, bytes] = before.open
+  const sealed = after.sealed.filter(segment => segment[0] >= id)
+  return {
+    records: Math.max(0, after.open[3] - end),
+    bytes: Math.max(0, sum(sealed.map(segment => segment[4])) + after.open[4] - bytes),
+  }
+}
+
+class Topic {
+  constructor(name, facts) {
+    Object.assign(this, { name, total: { records: 0, bytes: 0 }, records: new History(), bytes: new History() })
+    this.take(facts)
+  }
+
+  take(facts) {
+    facts.chains.forEach((chain, index) => this.chains?.[index] && this.#count(this.chains[index], chain))
+    Object.assign(this, facts)
+  }
+
+  setChain(index, chain) {
+    if (this.chains[index]) this.#count(this.chains[index], chain)
+    this.chains[index] = chain
+  }
+
+  setEnd(index, id, end, bytes) {
+    const chain = this.chains[index]
+    if (chain?.open[0] === id) this.setChain(index, { ...chain, open: [...chain.open.slice(0, 3), end, bytes] })
+  }
+
+  #count(before, after) {
+    const more = written(before, after)
+    this.total.records += more.records
+    this.total.bytes += more.bytes
+  }
+
+  get stored() {
+    return sum(this.chains.map(({ older, sealed, open }) =>
+      sum(older.map(row => row[3])) + sum(sealed.map(row => row[4])) + open[4]))
+  }
+
+  get entries() { return sum(this.chains.map(({ start, open }) => Math.max(0, open[3] - start))) }
+
+  lagOf(group) {
+    const [indexes, offsets] = group.committed.get(this.name) ?? [[], []]
+    return sum(indexes.map((index, at) => Math.max(0, (this.chains[index]?.open[3] ?? 0) - offsets[at])))
+  }
+}
+
+export const lagOf = group => sum([...group.committed.keys()].map(name => cluster.topics.get(name)?.lagOf(group) ?? 0))
+
+function takeFacts(facts) {
+  const { time, problems, warnings, nodes, groupsLeftOut } = facts
+  Object.assign(cluster, { time, problems, warnings, nodes, groupsLeftOut })
+  for (const [name, group] of Object.entries(facts.groups)) {
+    if (group === null) cluster.groups.delete(name)
+    else cluster.groups.set(name, Object.assign(cluster.groups.get(name) ?? { lag: new History() }, group,
+      { committed: new Map(Object.entries(group.committed)) }))
+  }
+}
+
+export function remember() {
+  for (const topic of cluster.topics.values()) {
+    topic.records.add(cluster.time, topic.total.records)
+    topic.bytes.add(cluster.time, topic.total.bytes)
+  }
+  for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group))
+  cluster.received.add(cluster.time, sum(cluster.nodes.map(node => node.received ?? 0)))
+  cluster.sent.add(cluster.time, sum(cluster.nodes.map(node => node.sent ?? 0)))
+}
+
+export function takePicture(picture) {
+  Object.assign(cluster, { id: picture.cluster, node: picture.node, bootstrap: picture.bootstrap, topicsLeftOut: picture.topicsLeftOut })
+  for (const name of cluster.topics.keys()) if (!Object.hasOwn(picture.topics, name)) cluster.topics.delete(name)
+  for (const name of cluster.groups.keys()) if (!Object.hasOwn(picture.groups, name)) cluster.groups.delete(name)
+  for (const [name, facts] of Object.entries(picture.topics)) {
+    if (cluster.topics.has(name)) cluster.topics.get(name).take(facts)
+    else cluster.topics.set(name, new Topic(name, facts))
+  }
+  takeFacts(picture)
+}
+
+export function takeChange(change) {
+  takeFacts(change)
+  for (const [name, chains] of Object.entries(change.chains)) {
+    for (const [index, chain] of Object.entries(chains)) cluster.topics.get(name)?.setChain(Number(index), chain)
+  }
+  for (const [name, numbers] of Object.entries(change.ends)) {
+    for (let at = 0; at < numbers.length; at += 4) cluster.topics.get(name)?.setEnd(...numbers.slice(at, at + 4))
+  }
+}
