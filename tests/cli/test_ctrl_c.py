@@ -95,3 +95,19 @@ def test_every_stop_signal_lets_a_command_clean_up(number: int, is_async: bool) 
     finally:
         signal.signal(number, previous)
     assert (cleaned, raised.value.exit_code) == ([True], 128 + number)
+
+
+def test_a_sigterm_that_arrives_twice_at_once_does_not_interrupt_the_clean_up() -> None:
+    cleaned = []
+
+    async def work() -> None:
+        try:
+            signal.raise_signal(signal.SIGTERM)
+            await asyncio.Event().wait()
+        finally:
+            signal.raise_signal(signal.SIGTERM)
+            await asyncio.sleep(0)
+            cleaned.append(True)
+
+    assert_interrupted(work)
+    assert cleaned == [True]

@@ -144,3 +144,14 @@ def test_advice_about_python_does_not_show(other: ForeignBroker, capsys: pytest.
     login, tls, scheme = capsys.readouterr().err.splitlines()
     assert ("a login" in login, "TLS" in tls, "TLS" in scheme) == (True, True, True)
     assert "_" not in login + tls + scheme
+
+
+def test_a_group_with_a_newer_protocol_is_described_without_members(
+    other: ForeignBroker, capsys: pytest.CaptureFixture[str]
+) -> None:
+    refused = describe_groups.DescribedGroup(error_code=ErrorCode.GROUP_ID_NOT_FOUND)
+    other.answer("DescribeGroups", describe_groups.DescribeGroupsResponse(groups=[refused]))
+    other.answer("ListGroups", ListGroupsResponse(groups=[ListedGroup(group_id="g", group_state="Stable")]))
+    other.answer("OffsetFetch", offset_fetch.OffsetFetchResponse(groups=[offset_fetch.OffsetFetchResponseGroup()]))
+    assert (main(["groups", "describe", "g"]), main(["groups", "describe", "missing"])) == (0, 1)
+    assert capsys.readouterr().out == "g: Stable, members unknown, lag 0\n"

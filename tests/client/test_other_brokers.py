@@ -80,7 +80,8 @@ async def test_closing_fails_the_requests_that_wait_for_a_pause(broker: ForeignB
     async with Admin(broker.address) as admin:
         await admin.ask(ListGroupsRequest())
         held = asyncio.create_task(admin.ask(ListGroupsRequest()))
-        await asyncio.sleep(0)
+        done, _ = await asyncio.wait([held], timeout=0.1)
+        assert not done
     with pytest.raises(ConnectError, match="closed"):
         await held
 

@@ -29,7 +29,7 @@ def bootstrap_option(function: Callable[..., Any]) -> Callable[..., Any]:
 def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
     if ctx.resilient_parsing:  # during shell completion
         return text or ""
-    from walrusmq.client.addresses import address_text, parse_addresses
+    from walrusmq.client.addresses import plain_addresses
 
     if text:
         text = unquoted(text) or None  # an env file may leave quotes, or only a carriage return
@@ -38,10 +38,6 @@ def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
 
         return local_brokers.find()
     try:
-        addresses = parse_addresses(text)
+        return plain_addresses(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
-    for each in addresses:
-        if each.needs_tls or each.needs_login:
-            raise click.BadParameter(f"{each} needs TLS or a login, which the commands don't support")
-    return ",".join(address_text(each.host, each.port) for each in addresses)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 import os
+import signal
 import sys
+import time
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from typing import Any
@@ -15,6 +17,8 @@ from click.exceptions import Exit, NoArgsIsHelpError
 from walrusmq.cli.terminal import SIGNALLED, at_stop_signals, interrupt, printable
 
 HELP_COLUMNS = 100
+ECHO_S = 1.0
+"""A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 OPTIONS = "Options"
 SHOWS_ALL = "walrusmq.shows_all"
 """The key in the context's ``meta`` that ``--help-all`` sets."""
@@ -228,12 +232,16 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
     task = asyncio.current_task()
     assert task is not None
     received: list[int] = []
+    received_at = 0.0
 
     def cancel(number: int) -> None:
-        if received:
+        nonlocal received_at
+        if not received:
+            received.append(number)
+            received_at = time.monotonic()
+            task.get_loop().call_soon_threadsafe(task.cancel)
+        elif number == signal.SIGINT or time.monotonic() - received_at > ECHO_S:
             interrupt(number)
-        received.append(number)
-        task.get_loop().call_soon_threadsafe(task.cancel)
 
     with at_stop_signals(cancel):
         try:

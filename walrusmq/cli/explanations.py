@@ -16,6 +16,7 @@ SAYS_ENOUGH = frozenset(
         ErrorCode.GROUP_ID_NOT_FOUND,
         ErrorCode.NON_EMPTY_GROUP,
         ErrorCode.TOPIC_ALREADY_EXISTS,
+        ErrorCode.UNKNOWN_MEMBER_ID,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
 )

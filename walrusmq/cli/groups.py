@@ -19,7 +19,7 @@ from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin import Admin
+    from walrusmq.client.admin import Admin, GroupDescription
     from walrusmq.client.metadata import TopicPartition
     from walrusmq.client.offsets import Moment
 
@@ -78,9 +78,9 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        group = await admin.describe_group(name)
+        state, group = await _group(admin, name)
         offsets = await admin.group_offsets(name)
-        readers = {where: member for member in group.members for where in member.partitions}
+        readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
         ends = await _ends(admin, {where.topic for where in (*offsets, *readers)})
     partitions = [
         {
@@ -96,16 +96,17 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
     ]
     facts: dict[str, Any] = {
         "group": name,
-        "state": group.state,
-        "coordinator": group.coordinator,
-        "members": len(group.members),
+        "state": state,
+        "coordinator": group.coordinator if group else None,
+        "members": len(group.members) if group else None,
         "lag": _lag(offsets, ends),
         "partitions": partitions,
     }
     if as_json:
         click.echo(json.dumps(facts, indent=2))
         return
-    tell(f"{name}: {group.state}, {count(len(group.members), 'member')}, lag {facts['lag']:,}")
+    members = count(len(group.members), "member") if group else "members unknown"
+    tell(f"{name}: {state}, {members}, lag {facts['lag']:,}")
     if partitions:
         columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
         rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
@@ -198,7 +199,7 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
     names = tuple(dict.fromkeys(names))
     async with Admin(bootstrap) as admin:
         for name in names:
-            await _check_exists(admin, name)
+            await _group(admin, name)
         if not yes:
             confirm(f"Delete {', '.join(names)}?")
         for name in names:
@@ -206,12 +207,15 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
             show_result(as_json, {"group": name, "deleted": True}, f"deleted {name}")
 
 
-async def _check_exists(admin: Admin, name: str) -> None:
+async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:
+    """A group's state and description. Kafka lists groups that use its newer protocols, but doesn't describe them."""
     try:
-        await admin.describe_group(name)
-    except BrokerError as error:  # Kafka says this of groups that use its newer protocols too
-        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND or name not in await admin.list_groups():
+        group = await admin.describe_group(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND or name not in (states := await admin.list_groups()):
             raise
+        return states[name], None
+    return group.state, group
 
 
 async def _offsets(admin: Admin, name: str) -> dict[TopicPartition, int] | None:

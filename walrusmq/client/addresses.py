@@ -58,6 +58,19 @@ def parse_addresses(servers: str | Iterable[str]) -> list[Address]:
     return addresses
 
 
+def plain_addresses(servers: str) -> str:
+    """The form that every Kafka client takes, for tools that use neither TLS nor a login. Raises ValueError.
+
+    >>> plain_addresses("PLAINTEXT://[::1]:19092, 9192,")
+    '[::1]:19092,127.0.0.1:9192'
+    """
+    addresses = parse_addresses(servers)
+    for each in addresses:
+        if each.needs_tls or each.needs_login:
+            raise ValueError(f"{each} needs TLS or a login, which only the client classes support")
+    return ",".join(address_text(each.host, each.port) for each in addresses)
+
+
 def _parse(text: str) -> Address:
     if "@" in text:  # don't repeat it: it may hold a password
         raise ValueError("an address can't hold a user name or password: give only host:port")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from walrusmq.client import Admin, Consumer
+from walrusmq.client.addresses import plain_addresses
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Group, Member, Span
@@ -82,7 +83,7 @@ class ExistingBroker(OverTheWire):
     """
 
     def __init__(self, bootstrap_servers: str) -> None:
-        self._bootstrap_servers = bootstrap_servers
+        self._bootstrap_servers = plain_addresses(bootstrap_servers)
         self._topics: set[str] = set()
         self._groups: set[str] = set()
 
