@@ -119,7 +119,7 @@ def is_this_node(name: str, node_id: int) -> bool:
     """
     if name == "":
         return False
-    if not re.fullmatch(r"[+-]?\d{1,10}", name):
+    if not re.fullmatch(r"[+-]?[0-9]{1,10}", name):
         raise InvalidRequest(f"Broker id must be an integer, but it is: {name}")
     if int(name) != node_id:
         raise InvalidRequest(f"Unexpected broker id, expected {node_id}, but received {name}")

@@ -30,8 +30,8 @@ _ADVICE = (
     (r"[;!]|//", "a comment begins with #"),
     (r"\{", "this looks like JSON, but each line must be name = value"),
     (r"[\w.-]++[ \t]*+:|---", "write name = value, not name: value"),
-    (r"[^=]*+=$", "give the setting a value, or remove the line"),
-    (r"[\w.-]++[^=]*+$", "write name = value"),
+    (r"[^=]*+=\Z", "give the setting a value, or remove the line"),
+    (r"[\w.-]++[^=]*+\Z", "write name = value"),
 )
 
 
@@ -114,7 +114,7 @@ def _with_quotes(line: str) -> str:
 
 def _advice(error: tomllib.TOMLDecodeError, lines: list[str]) -> str:
     """What to do about this mistake, if it is a common one. The line isn't shown, since it may hold a secret."""
-    place = re.search(r"\(at line ([0-9]+), column [0-9]+\)$", str(error))
+    place = re.search(r"\(at line ([0-9]+), column [0-9]+\)\Z", str(error))
     if place is None:
         return ""
     *before, line = (each.strip(" \t") for each in lines[: int(place[1])])

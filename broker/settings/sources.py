@@ -186,7 +186,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, fil
 
 def _is_misnamed_data_folder(text: str) -> bool:
     """Whether an earlier version took a text such as ``~/data`` literally, and stored data there."""
-    is_odd = text != unquoted(text) or text.startswith(("~", "$")) or re.search(r", *+\.{0,2}[/~]|,$|\$\{", text)
+    is_odd = text != unquoted(text) or text.startswith(("~", "$")) or re.search(r", *+\.{0,2}[/~]|,\Z|\$\{", text)
     if not is_odd:
         return False
     from walrusmq.broker.data_folder import IDENTITY_NAME
@@ -251,7 +251,7 @@ def _refuse_mistaken_prefix(variable: str, text: str, known: Mapping[str, Settin
 def _is_service_link(variable: str, text: str) -> bool:
     """Whether Kubernetes or an old Docker set the variable, because a service is called walrus or walrusmq."""
     variable = variable[-MAX_SHOWN_CHARACTERS:]  # bounds the time of the search
-    if re.search(r"_SERVICE_HOST$|_SERVICE_PORT(_[A-Z0-9_]+)?$|_PORT_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?$", variable):
+    if re.search(r"_(SERVICE_HOST|SERVICE_PORT(_\w{1,63})?|PORT_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)\Z", variable):
         return True
     return variable.endswith("_PORT") and text.startswith(("tcp://", "udp://"))
 

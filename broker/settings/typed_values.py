@@ -67,7 +67,7 @@ ALL_INTERFACES = "0.0.0.0"
 
 _NUMBER = r"[0-9]++(?:_[0-9]++)*+(?:\.[0-9]++)?+"
 _PLAIN_NUMBER = re.compile(rf"[+-]?{_NUMBER}(?:[eE]\+?[0-9]{{1,2}})?")
-_AMOUNT = re.compile(rf"({_NUMBER}) *+([A-Za-z]++) *+")
+_AMOUNT = re.compile(rf"(?<![0-9_.])({_NUMBER}) *+([A-Za-z]++) *+")
 
 
 class WrongValue(ValueError):

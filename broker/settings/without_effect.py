@@ -25,7 +25,7 @@ from walrusmq.broker.settings.value_types import (
 
 MEANING = "One of Kafka's settings. It has no effect here."
 
-_ENTRY = re.compile(r"([a-z0-9.]+)(\*?)(?:=(.*?))?(?:@(-?\d+)\.\.(\d*))?")
+_ENTRY = re.compile(r"([a-z0-9.]+)(\*?)(?:=(.*?))?(?:@(-?[0-9]+)\.\.([0-9]*))?")
 
 #: Settings by type, as ``name=default``. A name alone: unset. ``*``: can be changed at run time. ``@1..9``: bounds.
 _ACCEPTED: dict[ValueType, str] = {
