@@ -286,6 +286,8 @@ def _nearest(name: str, known: Iterable[str], likeness: float = 0.6) -> str | No
     """The setting that was probably meant."""
     import difflib
 
+    if len(name) > MAX_SHOWN_CHARACTERS:  # difflib would be slow
+        return None
     name = re.sub(r"[_-]", ".", name.removeprefix(ENVIRONMENT_PREFIX).lower())
     if name in MEANT_NAMES:
         return MEANT_NAMES[name]

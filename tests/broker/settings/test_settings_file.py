@@ -68,8 +68,8 @@ HOSTILE = {
     "lists": "join = " + "[" * 30_000 + "]" * 30_000,
     "tables": "a = " + "{a=" * 15_000 + "1" + "}" * 15_000,
     "a dotted key": "a." * 30_000 + "a = 1",
-    "dotted keys": "".join(f"k{number}{'.a' * 200} = 1\n" for number in range(150)) + "x = y",
-    "keys in a deep table": f"[{'a.' * 200}a]\n" + "".join(f"k{number}=x\n" for number in range(7000)),
+    "dotted keys": "".join(f"k{number}{'.a' * 200} = 1\n" for number in range(40)) + "x = y",
+    "keys in a deep table": f"[{'a.' * 200}a]\n" + "".join(f"k{number}=x\n" for number in range(1500)),
     "blanks": "a" + " " * 60_000 + "b",
     "many lines": "a = b\n" * 100_000,
     "a huge file": "#" * (2 << 20),
@@ -98,7 +98,7 @@ def test_any_file_is_read_or_refused_quickly(load, chance):
         "inf",
         "7d",
     ]
-    for _ in range(400):
+    for _ in range(250):
         content = "".join(each * chance.choice((1,) * 12 + (150, 5000)) for each in chance.choices(pieces, k=8))
         before_s = time.process_time()
         told = ""

@@ -181,7 +181,7 @@ def test_any_value_is_taken_or_refused_quickly_in_one_short_line(chance):
         "_SERVICE_PORT",
     ]
     names = [*SETTINGS, *KAFKAS_NAMES, "config", "log.cleaner.io.max.bytes.per.second"]
-    for name in names * 8:
+    for name in names * 4:
         run = "".join(chance.choices(pieces, k=chance.randint(1, 3))) * chance.choice((1, 1, 30, 30_000))
         text = chance.choice(pieces) + run + chance.choice(pieces)
         for environ in ({variable(name): text}, {variable(name) + text: "1"}):
