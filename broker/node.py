@@ -31,6 +31,7 @@ from walrusmq.broker.monitoring.node_metrics import (
 from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.partitions.cleaner import Cleaner
 from walrusmq.broker.partitions.colocation import Colocation
+from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import record_found_segments
 from walrusmq.broker.partitions.hand_overs import HandOvers
 from walrusmq.broker.partitions.leases import Leases
@@ -151,7 +152,9 @@ class Node:
         self.rollovers = Rollovers(
             self.me, self.image, self.proposer, self.metrics, self.store.appends, self.cluster.ask
         )
-        self.hand_overs = HandOvers(self.cluster.ask)
+        earlier = EarlierBatches(self.image, self.settings, self.clock, self.cluster.ask)
+        self.hand_overs = HandOvers(self.cluster.ask, earlier)
+        self.store.appends.look_for_earlier = earlier.look_for
         self.led = LedPartitions(
             self.me, self.image, self.settings, self.store, self.rollovers, self.turns, self.hand_overs
         )

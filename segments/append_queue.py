@@ -147,6 +147,8 @@ class AppendQueue:
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self._max_waiting_bytes = MAX_WAITING_BYTES
+        self.look_for_earlier: Callable[[Partition, memoryview, Callable[[], None]], None] | None = None
+        """Asks all nodes for an unknown producer's earlier batches. If there are none, it admits this one."""
 
     def limit_memory(self, max_bytes: int) -> None:
         """Lower the limit for all partitions, so that waiting batches fit into about this much memory."""
@@ -374,9 +376,16 @@ class AppendQueue:
 
     def _step_aside(self, line: _Line, waiting: Waiting) -> None:
         """Hold a batch back until another one of its producer is appended, or its time is up."""
-        line.early.setdefault(parse_header(waiting.batch).producer_id, []).append(waiting)
+        partition, producer_id = line.partition, parse_header(waiting.batch).producer_id
+        line.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
             waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, line, waiting)
+            if self.look_for_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
+                self.look_for_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
+
+    def _admitted(self, partition: Partition, waiting: Waiting) -> None:
+        if (line := self._lines.get(partition)) is not None:
+            self._retry_early(line, waiting)
 
     def _overdue(self, line: _Line, waiting: Waiting) -> None:
         waiting.is_overdue = True

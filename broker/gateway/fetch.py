@@ -129,7 +129,8 @@ class _Fetch:
         size = 0
         for data in self._scatter.results.values():
             is_down = self._scatter.unreachable and data.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-            if (data.error_code and not is_down) or data.diverging_epoch.epoch >= 0:
+            is_held_back = is_down or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            if (data.error_code and not is_held_back) or data.diverging_epoch.epoch >= 0:
                 return True
             size += len(data.records)
             yield

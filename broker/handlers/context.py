@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.addresses import NodeAddress
     from walrusmq.broker.handlers.fetch import Fetch
+    from walrusmq.broker.handlers.fetch_errors import FailedFetch
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
@@ -57,6 +58,8 @@ class Services:
     producer_ids: ProducerIds = field(default_factory=ProducerIds)
     fetch_sessions: FetchSessions = field(init=False)
     waiting_fetches: set[Fetch] = field(default_factory=set)
+    failed_fetches: dict[int, FailedFetch] = field(default_factory=dict)
+    """By connection (its ``sender``)."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

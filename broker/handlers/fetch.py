@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.addresses import addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.fetch_errors import FetchErrors
 from walrusmq.broker.handlers.fetch_progress import FetchProgress
 from walrusmq.broker.handlers.fetch_sessions import (
     FINAL_EPOCH,
@@ -78,6 +79,7 @@ class Fetch:
     __slots__ = (
         "_context",
         "_deferred",
+        "_errors",
         "_found",
         "_is_committed_only",
         "_is_enough",
@@ -112,6 +114,7 @@ class Fetch:
         self._is_committed_only = request.isolation_level == READ_COMMITTED
         self._is_replica = request.replica_id >= 0 or request.replica_state.replica_id >= 0
         self._is_long = len(wanted) > SHORT_PARTITIONS
+        self._errors: FetchErrors | None = None
 
     def begin(self, max_wait_ms: int) -> FetchResponse | Deferred | Coroutine[Any, Any, FetchResponse]:
         """Return the response if enough data is available, or else a deferred one."""
@@ -162,11 +165,20 @@ class Fetch:
         self._watched: dict[Partition, _Watched] = {}
         self._is_woken = False
         self._timer = asyncio.get_running_loop().call_later(min(max_wait_ms, MAX_WAIT_MS) / 1000, self.end)
+        self._limit_wait()
         self._context.node.waiting_fetches.add(self)
         self._context.connection.when_lost = self._client_left
         if self._context.client_id == GATEWAY_CLIENT_ID:
             self._context.connection.on_next_request(self._make_way)
         return self._deferred
+
+    def _limit_wait(self) -> None:
+        """End the wait earlier if errors may not be held back that long."""
+        if self._errors is not None:
+            loop = asyncio.get_running_loop()
+            ends_s = min(self._timer.when(), loop.time() + self._errors.hold_ms / 1000)
+            self._timer.cancel()
+            self._timer = loop.call_at(ends_s, self.end)
 
     def _make_way(self) -> None:
         if self in self._context.node.waiting_fetches:
@@ -219,6 +231,7 @@ class Fetch:
             self._finish()
         else:
             release(self._found)
+            self._limit_wait()
 
     def _finish(self) -> None:
         self._stop_waiting()
@@ -253,6 +266,8 @@ class Fetch:
         self._found = found
         self._left = self._max_bytes  # the remaining byte budget
         self._is_enough = False
+        if self._errors is not None:
+            self._errors.read_again()
         may_skip = self._session is not None and not self._session_is_new and not self._is_replica
         for wanted in self._wanted:
             partition = self._partition(wanted)
@@ -273,12 +288,15 @@ class Fetch:
                         self._is_enough = True
                 except KafkaError as error:
                     data.error_code = int(error.code)
-            if data.error_code or data.diverging_epoch.epoch >= 0:
+            if data.diverging_epoch.epoch >= 0:
                 self._is_enough = True
+            elif data.error_code or self._errors is not None:
+                self._errors = self._errors or FetchErrors(self._context)
+                self._errors.note(wanted, data)
             self._left -= len(data.records)
             found.append((wanted, data))
             yield
-        if self._max_bytes - self._left >= self._min_bytes:
+        if self._max_bytes - self._left >= self._min_bytes or (self._errors is not None and not self._errors.hold_ms):
             self._is_enough = True
 
     def _read_partition(self, partition: Partition, wanted: WantedPartition, data: PartitionData, left: int) -> bool:
@@ -324,6 +342,8 @@ class Fetch:
         response = self._response = FetchResponse(session_id=session.id if session is not None else NO_SESSION)
         topics: dict[TopicKey, FetchableTopicResponse] = {}
         leaders: set[int] = set()
+        if self._errors is not None:
+            self._errors.answered()
         for wanted, data in self._found:
             yield
             if data.error_code:

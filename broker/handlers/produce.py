@@ -204,15 +204,18 @@ class ProduceAnswer:
         led = self._context.node.led
         successor = led.successor(topic, data.index)
         if successor is None:
-            refuse_unread(part, led.why_not_led(topic, data.index).code)
+            error = led.why_not_led(topic, data.index)
+            if isinstance(error, NotLeaderOrFollower) and (known := self._context.node.image.topic(topic)) is not None:
+                led.earlier.note(known.id, data.index, data.records)
+            refuse_unread(part, error.code)
             return
         partition = successor.partition
         try:
             batch = checked(data.records, partition, self._context.api_version)
             done = partial(self._dequeued, partition, len(batch), part)
             led.pass_on(successor, batch, self._context.connection.sender, done)
-        except KafkaError as error:
-            fail(part, error, partition)
+        except KafkaError as refused:
+            fail(part, refused, partition)
         else:
             self._waits[id(part)] = part, None
 

@@ -3,6 +3,7 @@
 - ``leases`` says whether they may append. ``found_segments`` records unknown segments at startup.
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
   The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
+  ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
 - ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once ``colocation`` has brought all
   segments of a partition to its leader.
 - ``remote_reads`` reads other nodes' segments, ``segment_copies`` copies segments, and ``peer_requests`` answers.

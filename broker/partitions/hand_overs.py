@@ -24,6 +24,7 @@ from walrusmq.segments.append_queue import Done, HandedOver
 from walrusmq.segments.partition import Appended
 
 if TYPE_CHECKING:
+    from walrusmq.broker.partitions.earlier_batches import EarlierBatches
     from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.segments.partition import Partition
 
@@ -68,8 +69,9 @@ class Successor:
 class HandOvers:
     """Used on the event loop. Each partition's batches are sent in order."""
 
-    def __init__(self, ask: Ask, max_unanswered: int = MAX_UNANSWERED) -> None:
+    def __init__(self, ask: Ask, earlier: EarlierBatches, max_unanswered: int = MAX_UNANSWERED) -> None:
         """``max_unanswered`` is 1 if one request may overtake another."""
+        self.earlier = earlier
         self._ask = ask
         self._max_unanswered = max_unanswered
         self._tasks = Tasks(logger)
@@ -80,6 +82,9 @@ class HandOvers:
         """Forward the queued batches to ``leader``, and report each outcome."""
         key, successor = (partition.topic_id, partition.index), Successor(partition, leader, applied_index, waiting)
         self._successors[key] = successor
+        self.earlier.note_refusals(partition)
+        for each in waiting:
+            self.earlier.note(*key, each.batch)
         asyncio.get_running_loop().call_later(PASS_ON_S, self._forget, key, successor)
         self._send_waiting(successor)
 
@@ -90,6 +95,7 @@ class HandOvers:
     def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done) -> None:
         """Forward a batch to the new leader, after the earlier ones. Raises NotLeaderOrFollower."""
         size = len(batch)
+        self.earlier.note(successor.partition.topic_id, successor.partition.index, batch)
         if successor.error is not None or self._passed_on_bytes + size > MAX_PASSED_ON_BYTES:
             raise NotLeaderOrFollower(f"node {successor.leader} leads {successor.partition} now: nothing was written")
         self._passed_on_bytes += size
@@ -106,6 +112,7 @@ class HandOvers:
     async def finish(self) -> None:
         """Cancel the work in progress."""
         await self._tasks.end()
+        await self.earlier.stop()
 
     def _forget(self, key: tuple[bytes, int], successor: Successor) -> None:
         if self._successors.get(key) is successor:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage, TopicKey
     from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
+    from walrusmq.broker.partitions.earlier_batches import EarlierBatches
     from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.runtime.turns import Turns
@@ -120,6 +121,11 @@ class LedPartitions:
         """The new leader to forward to, if this node led the partition until a moment ago (see `pass_on`)."""
         known = self._image.topic(topic)
         return None if known is None else self._hand_overs.successor(known.id, index)
+
+    @property
+    def earlier(self) -> EarlierBatches:
+        """The batches that this node has passed on or turned away."""
+        return self._hand_overs.earlier
 
     def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done) -> None:
         """Forward a batch to the new leader. ``done`` gets the outcome. Raises NotLeaderOrFollower."""

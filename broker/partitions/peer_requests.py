@@ -100,6 +100,9 @@ class PeerRequests:
         """Append the previous leader's queued batches, in order. Each is answered once it is acknowledged."""
         await self._has_applied(request.applied_index)
         partition = self._led.get(request.topic_id, request.partition)
+        if request.early_batch is not None:
+            has_none = self._led.earlier.has_none_before(request.topic_id, request.partition, request.early_batch)
+            return HandOverBatchesResponse(has_none_earlier=has_none and partition is None)
         successor = self._led.successor(request.topic_id, request.partition) if partition is None else None
         if partition is None and successor is None:
             error = self._led.why_not_led(request.topic_id, request.partition)

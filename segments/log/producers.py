@@ -61,6 +61,8 @@ MAX_REFUSALS = 1000
 """The limit on producers with a refused batch. They retry at once, so there are few at a time."""
 REFUSAL_MS = 120_000
 """How long to wait for a refused batch to be resent. This is the delivery timeout of Kafka's producer."""
+MAX_ADMITTED = 256
+"""How many admitted batches are remembered. They are waiting, or about to be sent again."""
 HAND_OVER_MS = 10_000
 """How long the previous leader may take to hand over its queued batches."""
 
@@ -134,7 +136,7 @@ class ProducerTotals:
 class Producers:
     """The producers of one partition."""
 
-    __slots__ = ("_complete_ms", "_refusals", "_states", "_totals", "expiration_ms")
+    __slots__ = ("_admitted", "_complete_ms", "_refusals", "_states", "_totals", "expiration_ms")
 
     def __init__(self, expiration_ms: int = DEFAULT_EXPIRATION_MS, totals: ProducerTotals | None = None) -> None:
         self.expiration_ms = expiration_ms
@@ -144,6 +146,7 @@ class Producers:
         self._refusals: dict[int, _Refusal] = {}
         self._complete_ms = 0
         """The deadline for the previous leader's handover."""
+        self._admitted: tuple[tuple[int, int, int], ...] = ()
 
     def __len__(self) -> int:
         return len(self._states)
@@ -166,7 +169,10 @@ class Producers:
                     return batch
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
-        if now_ms < self._complete_ms and base_sequence and (state is None or epoch >= state.epoch):
+        may_be_early = now_ms < self._complete_ms and base_sequence and (state is None or epoch >= state.epoch)
+        if may_be_early and (
+            self.knows(producer_id, now_ms) or (producer_id, epoch, base_sequence) not in self._admitted
+        ):
             raise EarlierBatchesPending(
                 f"producer {producer_id}: earlier batches may still come from the previous leader"
             )
@@ -187,6 +193,19 @@ class Producers:
     def await_hand_over(self, now_ms: int) -> None:
         """Expect the previous leader's queued batches, which may arrive after later ones."""
         self._complete_ms = now_ms + HAND_OVER_MS
+
+    def knows(self, producer_id: int, now_ms: int) -> bool:
+        """Whether a producer is remembered, and hasn't expired."""
+        state = self._states.get(producer_id)
+        return state is not None and now_ms - state.last_seen_ms < self.expiration_ms
+
+    def admit(self, producer_id: int, epoch: int, base_sequence: int) -> None:
+        """Let an unknown producer begin with this batch during a handover, because no earlier one is on its way."""
+        self._admitted = (*self._admitted[1 - MAX_ADMITTED :], (producer_id, epoch, base_sequence))
+
+    def refused(self, now_ms: int) -> list[tuple[int, int, int]]:
+        """The producer id, epoch and sequence number of the batches that are expected to be sent again."""
+        return [(key, each.epoch, each.base_sequence) for key, each in self._refusals.items() if now_ms < each.until_ms]
 
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
         """Record a temporary refusal. Until the batch is resent, its producer's later batches get the same error.

@@ -24,6 +24,7 @@ from simulation.virtual_loop import VirtualLoop
 
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, encode_command
+from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
 from walrusmq.broker.partitions.peer_requests import PeerRequests
@@ -111,9 +112,11 @@ class SegmentMember:
         cluster = self.image.cluster
         rollovers = Rollovers(self.me, cluster, parts, parts, self.store.appends, self.ask)
         turns: Any = None  # only needed for hundreds of partitions
-        self.led = LedPartitions(
-            self.me, cluster, SETTINGS, store, rollovers, turns, self.hand_overs_type(self.ask, max_unanswered=1)
-        )  # fmt: skip
+        clock: Any = SimpleNamespace(now_ms=store.now_ms, monotonic=node.clock.now_s)
+        earlier = EarlierBatches(cluster, SETTINGS, clock, self.ask)
+        store.appends.look_for_earlier = earlier.look_for
+        hand_overs = self.hand_overs_type(self.ask, earlier, max_unanswered=1)
+        self.led = LedPartitions(self.me, cluster, SETTINGS, store, rollovers, turns, hand_overs)
         others = PeerRequests(cluster, SETTINGS, store, self.led, self.has_applied, is_leaving=lambda: False)
         self._responders = others.answers()
         self._sessions_applied, raft.on_applied = raft.on_applied, self._applied
@@ -177,6 +180,8 @@ class SegmentMember:
                     done = partial(self._appended, cast(Any, successor.partition), answer)
                     self.led.pass_on(successor, memoryview(batch), sender, done)
                     return
+                if (topic := self.image.cluster.topic(TOPIC)) and not (self._is_serving and self.led.get(TOPIC, index)):
+                    self.led.earlier.note(topic.id, index, memoryview(batch))
                 partition = self.find(index)
                 done = partial(self._appended, partition, answer)
                 appended = self.store.appends.append(partition, memoryview(bytearray(batch)), done, sender)

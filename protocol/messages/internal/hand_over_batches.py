@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bytes, ErrorText, Int16, Int32, Int64, Uuid
+from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -14,14 +14,27 @@ class HandedOverBatch:
     records: bytes = field(Bytes, "0+")
 
 
+@struct
+class EarlyBatch:
+    """A batch that may have overtaken its producer's earlier ones."""
+
+    producer_id: int = field(Int64, "0+")
+    producer_epoch: int = field(Int16, "0+")
+    base_sequence: int = field(Int32, "0+")
+
+
 @message(api_key=10013, kind="request", versions="0", flexible="0+")
 class HandOverBatchesRequest:
-    """``applied_index`` is the rollover's place in the metadata log: the receiver leads once it has applied that."""
+    """``applied_index`` is the rollover's place in the metadata log: the receiver leads once it has applied that.
+
+    With ``early_batch``, there are no batches: the leader asks whether the receiver has seen earlier ones.
+    """
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
     applied_index: int = field(Int64, "0+")
     batches: list[HandedOverBatch] = field(Array(HandedOverBatch), "0+")
+    early_batch: EarlyBatch | None = field(EarlyBatch, "0+", tag=0, nullable="0+", default=None)
 
 
 @struct
@@ -42,3 +55,5 @@ class HandOverBatchesResponse:
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     outcomes: list[BatchOutcome] = field(Array(BatchOutcome), "0+")
+    has_none_earlier: bool = field(Bool, "0+", tag=0)
+    """The answer about ``early_batch``. Older nodes leave it out."""

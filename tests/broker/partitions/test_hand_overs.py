@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce
@@ -107,7 +107,7 @@ async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten() ->
         answers.append(asyncio.get_running_loop().create_future())
         return answers[-1]
 
-    forwarding, outcomes = hand_overs.HandOvers(ask), {}
+    forwarding, outcomes = hand_overs.HandOvers(ask, Mock(stop=AsyncMock())), {}
     forwarding.begin(Mock(topic_id=TOPIC_ID, index=0), 2, 0, [HandedOver(memoryview(b"a"), 1, lambda _: None)])
     successor = forwarding.successor(TOPIC_ID, 0)
     await until(lambda: answers)

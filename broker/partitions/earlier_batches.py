@@ -1,0 +1,131 @@
+"""Tells a producer that a partition has forgotten from one whose first batches are still on their way.
+
+After a leader change, both look the same: an unknown producer begins with a sequence number above 0. So every node
+notes the idempotent batches that it has passed on or turned away, and the new leader asks all of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.broker.runtime.tasks import Tasks
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.messages.internal.hand_over_batches import (
+    EarlyBatch,
+    HandOverBatchesRequest,
+    HandOverBatchesResponse,
+)
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.segments.log.producers import HAND_OVER_MS, is_behind
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.partitions.remote_reads import Ask
+    from walrusmq.broker.runtime.clock import Clock
+    from walrusmq.broker.settings import Settings
+    from walrusmq.segments.partition import Partition
+
+logger = logging.getLogger("walrusmq.partitions")
+
+MAX_NOTED = 20_000
+"""The limit on noted producers in all partitions. After dropping a note, a node is unsure until it would expire."""
+MAX_QUESTIONS = 256
+"""The limit on batches that are being asked about. Others are refused, and asked about when they are sent again."""
+ASK_AFTER_S = 0.02
+"""An earlier batch was sent before this one, but the node that it went to may not have read it yet."""
+TIMEOUT_MS = 1_000
+
+Key = tuple[bytes, int, int, int]
+"""Topic id, partition, producer id and producer epoch."""
+
+
+class _Noted(NamedTuple):
+    base_sequence: int
+    until_s: float
+
+
+class EarlierBatches:
+    """Used on the event loop."""
+
+    def __init__(self, image: ClusterImage, settings: Settings, clock: Clock, ask: Ask) -> None:
+        self._image = image
+        self._settings = settings
+        self._clock = clock
+        self._ask = ask
+        self._noted: OrderedDict[Key, _Noted] = OrderedDict()
+        """The earliest batch of each producer, by when it was noted."""
+        self._incomplete_until_s = 0.0
+        self._questions: set[tuple[Partition, Key, int]] = set()
+        self._tasks = Tasks(logger)
+
+    async def stop(self) -> None:
+        """Cancel the questions in progress."""
+        await self._tasks.end()
+
+    def note(self, topic_id: bytes, index: int, batch: memoryview | None) -> None:
+        """Note a batch that this node has seen, and hasn't stored."""
+        if batch is not None and len(batch) >= HEADER_BYTES and (header := parse_header(batch)).producer_id >= 0:
+            self._note((topic_id, index, header.producer_id, header.producer_epoch), header.base_sequence)
+
+    def note_refusals(self, partition: Partition) -> None:
+        """Note the batches that a partition has refused for now, since they will be sent to its next leader."""
+        for producer_id, epoch, base_sequence in partition.producers.refused(self._clock.now_ms()):
+            self._note((partition.topic_id, partition.index, producer_id, epoch), base_sequence)
+
+    def has_none_before(self, topic_id: bytes, index: int, batch: EarlyBatch) -> bool:
+        """Whether this node is sure that it has seen no earlier batch of that producer."""
+        now_s = self._clock.monotonic()
+        noted = self._noted.get((topic_id, index, batch.producer_id, batch.producer_epoch))
+        if noted is not None and now_s < noted.until_s and is_behind(batch.base_sequence, noted.base_sequence):
+            return False
+        return now_s >= self._incomplete_until_s
+
+    def look_for(self, partition: Partition, batch: memoryview, retry: Callable[[], None]) -> None:
+        """Ask all nodes about an unknown producer's batch. If none has an earlier one, admit it and call ``retry``."""
+        header = parse_header(batch)
+        key = partition.topic_id, partition.index, header.producer_id, header.producer_epoch
+        self._note(key, header.base_sequence)
+        question = partition, key, header.base_sequence
+        if question not in self._questions and len(self._questions) < MAX_QUESTIONS:
+            self._questions.add(question)
+            self._tasks.run(self._look(*question, retry), f"looking for earlier batches of {partition}")
+
+    async def _look(self, partition: Partition, key: Key, base_sequence: int, retry: Callable[[], None]) -> None:
+        early = EarlyBatch(producer_id=key[2], producer_epoch=key[3], base_sequence=base_sequence)
+        try:
+            await asyncio.sleep(ASK_AFTER_S)
+            request = HandOverBatchesRequest(
+                topic_id=partition.topic_id,
+                partition=partition.index,
+                applied_index=self._image.applied_index,
+                early_batch=early,
+            )
+            others = [node.id for node in self._image.live_nodes if node.id != partition.log.facts.leader]
+            answers = await asyncio.gather(*(self._has_none(node_id, request) for node_id in others))
+        finally:
+            self._questions.remove((partition, key, base_sequence))
+        if all(answers) and self.has_none_before(partition.topic_id, partition.index, early):
+            partition.producers.admit(early.producer_id, early.producer_epoch, base_sequence)
+            retry()
+
+    async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
+        try:
+            response: HandOverBatchesResponse = await self._ask(node_id, request, TIMEOUT_MS)
+        except TransportError:
+            return False
+        return response.has_none_earlier
+
+    def _note(self, key: Key, base_sequence: int) -> None:
+        """A note expires with its producer at the latest: a batch that was stored must not hold up a forgotten one."""
+        now_s, noted = self._clock.monotonic(), self._noted
+        known = noted.get(key)
+        if known is not None and now_s < known.until_s and is_behind(base_sequence, known.base_sequence):
+            return
+        noted[key] = _Noted(base_sequence, now_s + min(HAND_OVER_MS, self._settings.producer_id_expiration_ms) / 1000)
+        noted.move_to_end(key)
+        if len(noted) > MAX_NOTED:
+            self._incomplete_until_s = max(self._incomplete_until_s, noted.popitem(last=False)[1].until_s)
