@@ -14,6 +14,7 @@ from clients.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measure
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import NewTopic
 from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.confluent import delivered_offset, first_messages
 
 ENTRIES = 1000
 PATIENCE_S = 30.0
@@ -39,13 +40,15 @@ def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
 
     def stored(error: KafkaError | None, message: Message) -> None:
         assert error is None, str(error)
-        assert message.value() == b"%d" % (message.offset() or 0)
+        assert delivered_offset(message, int(message.value())) == int(message.value())
 
     while state(nodes)["current_segment"] < before + segments:
         for _ in range(ENTRIES):
             producer.produce("logs", b"%d" % number, partition=0, on_delivery=stored)
             number += 1
         assert producer.flush(PATIENCE_S) == 0
+    stored_values = [message.value() for message in first_messages(nodes.bootstrap, "logs", number)]
+    assert stored_values == [b"%d" % each for each in range(number)]
     return number
 
 

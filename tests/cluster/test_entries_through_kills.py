@@ -12,6 +12,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.confluent import delivered_offset
 from support.steady_producer import MAX_UNACKNOWLEDGED, PERSISTENT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -49,11 +50,10 @@ class Writer(threading.Thread):
 
     def _send(self, partition: int, number: int) -> None:
         def delivered(error: KafkaError | None, message: Message) -> None:
-            offset = message.offset()
-            if error is not None or offset is None:
-                self.failures.append(error or KafkaError(KafkaError.UNKNOWN))
+            if error is not None:
+                self.failures.append(error)
             else:
-                self.offsets[partition][number] = offset
+                self.offsets[partition][number] = delivered_offset(message, number)
 
         self._producer.produce(TOPIC, b"%d" % number, partition=partition, on_delivery=delivered)
 

@@ -37,6 +37,16 @@ def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: obj
     return offsets
 
 
+def delivered_offset(message: Message, expected: int) -> int:
+    """The offset in a delivery report, or ``expected`` if it has none. The caller must read the record back.
+
+    If an idempotent batch times out or is refused, and the next one succeeds, librdkafka concludes that the first is
+    stored too. It reports those records without an offset (see ``tests/clients/test_delivery_reports.py``).
+    """
+    offset = message.offset()
+    return expected if offset is None else offset
+
+
 def consume(bootstrap: str, topic: str, count: int, first_offset: int = 0, **config: object) -> list[Received]:
     """``count`` records of partition 0 from ``first_offset`` on."""
     settings: dict[str, Any] = {"bootstrap.servers": bootstrap, "group.id": "none", "enable.auto.commit": False}

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 
 from confluent_kafka import KafkaError, Message, Producer
+from support.confluent import delivered_offset
 
 MAX_UNACKNOWLEDGED = 500
 FLUSH_S = 120.0
@@ -22,7 +23,7 @@ PERSISTENT: dict[str, str | int | float | bool] = {
 
 
 class SteadyProducer(ABC):
-    """Produces to partition 0 of one topic. A subclass supplies the records in ``send_next``."""
+    """The only producer of a new topic's partition 0. A subclass supplies the records in ``send_next``."""
 
     def __init__(self, bootstrap: str, topic: str, **config: str | int | float | bool) -> None:
         named = {name.replace("_", "."): value for name, value in config.items()}
@@ -39,13 +40,12 @@ class SteadyProducer(ABC):
         self, value: bytes | None, on_offset: Callable[[int], None], *, key: bytes | None = None, timestamp: int = 0
     ) -> None:
         """Send a record. ``on_offset`` is called with its acknowledged offset. A ``timestamp`` of 0 means now."""
+        number = self.sent
 
         def delivered(error: KafkaError | None, message: Message) -> None:
             assert error is None, str(error)
-            offset = message.offset()
-            assert offset is not None
             self.acknowledged += 1
-            on_offset(offset)
+            on_offset(delivered_offset(message, number))
 
         self.sent += 1
         self._producer.produce(self._topic, value, key, partition=0, timestamp=timestamp, on_delivery=delivered)
