@@ -36,6 +36,11 @@ LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK)
 """The purposes of the connections to each peer."""
 
 
+def _monotonic() -> float:
+    """Like ``time.monotonic``, which freezegun replaces, also for a node in a test's process."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
 class Transport:
     """All connections of a node with other nodes. Use it on one event loop, and ``start`` it once."""
 
@@ -49,7 +54,7 @@ class Transport:
         limits: TransportLimits | None = None,
         times: TransportTimes | None = None,
         counters: TransportCounters | None = None,
-        monotonic: Callable[[], float] = time.monotonic,
+        monotonic: Callable[[], float] = _monotonic,
         jitter: Callable[[], float] = random.random,
     ) -> None:
         """``monotonic`` returns seconds, ``jitter`` numbers from 0 to 1."""

@@ -41,7 +41,7 @@ async def test_messages_pass_through_routers_publishers_and_batches(bootstrap: s
         assert (await broker.publish(1, f"{topic}-in", partition=1)).partition == 1
         await broker.publish_batch(2, 3, topic=f"{topic}-in")
         await until(lambda: sorted(doubled) == [2, 4, 6])
-    assert len(assigned) == 2
+        assert len(assigned) == 2
 
 
 @pytest.mark.parametrize("workers", [1, 2])

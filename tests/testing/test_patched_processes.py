@@ -88,6 +88,20 @@ with freezegun.freeze_time("2020-01-01"):
     assert run(program) == "timed out\n" * 3
 
 
+def test_nodes_reach_each_other_if_the_kit_is_first_imported_while_the_clock_races() -> None:
+    program = """
+import freezegun
+with freezegun.freeze_time("2020-01-01", auto_tick_seconds=3600) as racing:
+    from walrusmq.testing import Cluster
+    with Cluster() as cluster:
+        before = racing.time_to_freeze
+        for broker in cluster.brokers:
+            broker.create_topic(f"orders-{broker.port}")
+        print("looks at the test's clock:", racing.time_to_freeze - before)
+"""
+    assert run(program) == "looks at the test's clock: 0:00:00\n"
+
+
 def test_a_forked_process_gets_advice_and_leaves_the_broker_alone() -> None:
     program = """
 import os, sys, warnings
