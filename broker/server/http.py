@@ -11,12 +11,12 @@ import ipaddress
 import logging
 import re
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, cast
 
+from walrusmq.broker.runtime.tasks import Tasks, end_task
 from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.consensus.transport.listening import close_soon, has_closed
 
@@ -35,8 +35,9 @@ HEAD_TIMEOUT_S = 10.0
 IDLE_TIMEOUT_S = 90.0
 #: How long a refused client may still send before it is cut off: closing at once could discard the response.
 DRAIN_TIMEOUT_S = 1.0
-#: How long the client of a stream may read nothing.
+#: How long a client may take to read one piece of a response, and the size of such a piece.
 STALL_TIMEOUT_S = 30.0
+PIECE_BYTES = 1 << 18
 
 # Neighbouring parts of a pattern never match the same byte, so the time is linear.
 _TOKEN = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+"
@@ -186,172 +187,97 @@ def http_date(seconds: float) -> str:
     return f"{weekday}, {day:0>2} {month} {year} {clock} GMT"
 
 
-class HttpConnection(asyncio.Protocol):
-    """One connection. Requests are answered in order, and at most one further request head is buffered."""
+class HttpConnection:
+    """One connection. Its requests are answered in order, and no faster than the client reads."""
 
-    def __init__(self, server: HttpServer) -> None:
+    def __init__(self, server: HttpServer, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._server = server
-        self._transport: asyncio.Transport | None = None
-        self.peer = ""
+        self._reader = reader
+        self._writer = writer
         self._received = bytearray()
+        self.peer = "{}:{}".format(*(writer.get_extra_info("peername") or ("?", 0))[:2])
         self.answers = 0
         """The number of responses sent."""
-        self._is_answering = False
-        self._is_draining = False
-        self._is_write_paused = False
-        self._may_write = asyncio.Event()
-        """Set when writes resume after a pause."""
-        self._streaming: asyncio.Task[None] | None = None
-        self._deadline: asyncio.TimerHandle | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports do all that asyncio.Transport does, without being one
-        transport = cast(asyncio.Transport, transport)
-        self._transport = transport
-        self.peer = "{}:{}".format(*(transport.get_extra_info("peername") or ("?", 0))[:2])
-        if self._server.is_stopping:
-            self._server.take(self)
-            transport.abort()
-            return
-        self._set_deadline(HEAD_TIMEOUT_S)
-        if not self._server.take(self):
-            self._refuse(BadHttpRequest(503, f"more than {MAX_CONNECTIONS} connections are sending requests at once"))
-
-    def connection_lost(self, error: Exception | None) -> None:
-        self._transport = None
-        self._cancel_deadline()
-        if self._streaming is not None:
-            self._streaming.cancel()
-        self._server.forget(self)
-
-    def data_received(self, data: bytes) -> None:
-        if self._is_draining:
-            return
-        self._received += data
-        if len(self._received) > MAX_HEAD_BYTES and self._transport is not None:
-            self._transport.pause_reading()
-        self._serve_next()
-
-    def eof_received(self) -> bool:
-        """A half-closed client may still read, so send its last response before closing. Streams end at once."""
-        if not self._is_answering or self._streaming is not None:
-            return False
-        self._is_draining = True
-        return True
-
-    def pause_writing(self) -> None:
-        self._is_write_paused = True
-
-    def resume_writing(self) -> None:
-        self._is_write_paused = False
-        self._may_write.set()
-        self._serve_next()
-
-    @property
-    def is_answering(self) -> bool:
+        self.is_answering = False
         """Whether a request is waiting for its response."""
-        return self._is_answering
+        writer.transport.set_write_buffer_limits(high=0)
+
+    async def serve(self, *, is_admitted: bool) -> None:
+        """Answer requests until one side has had enough."""
+        try:
+            await self._answer_all(is_admitted=is_admitted)
+            if not self._writer.is_closing():
+                self._writer.write_eof()
+            async with asyncio.timeout(DRAIN_TIMEOUT_S):
+                await self._until_closed()
+        except (OSError, EOFError):  # the client has left, or has timed out
+            return
+        finally:
+            self._server.connections.pop(self, None)
+            self.abort()
 
     def abort(self) -> None:
         """Close at once."""
-        if self._transport is not None:
-            self._transport.abort()
+        self._writer.transport.abort()
 
-    def _serve_next(self) -> None:
-        """Start the next request, if it is complete and no other is in progress."""
-        if self._is_answering or self._is_draining or self._is_write_paused or self._transport is None:
-            return
+    async def _answer_all(self, *, is_admitted: bool) -> None:
         try:
-            request = take_request(self._received)
+            if not is_admitted:
+                raise BadHttpRequest(503, f"more than {MAX_CONNECTIONS} connections are sending requests at once")
+            while await self._answer(await self._next_request()):  # noqa: ASYNC110
+                await asyncio.sleep(0)  # pipelined requests mustn't hold the event loop
         except BadHttpRequest as refusal:
-            self._refuse(refusal)
-            return
-        if request is None:
-            return
-        self._is_answering = True
-        self._cancel_deadline()
-        self._server.spawn(self._answer(request))
+            self._server.refused(self.peer, str(refusal))
+            response = HttpResponse(refusal.status, f"{refusal}\n".encode())
+            await self._send(encode_response(response, with_body=True, keeps_alive=False))
 
-    async def _answer(self, request: HttpRequest) -> None:
+    async def _next_request(self) -> HttpRequest:
+        async with asyncio.timeout(IDLE_TIMEOUT_S if self.answers else HEAD_TIMEOUT_S):
+            while (request := take_request(self._received)) is None:
+                if not (more := await self._reader.read(MAX_HEAD_BYTES)):
+                    raise EOFError
+                self._received += more
         request.peer = self.peer.rpartition(":")[0]
+        return request
+
+    async def _answer(self, request: HttpRequest) -> bool:
+        """Send the response. Returns whether the connection can be reused."""
+        self.is_answering = True
         response = await self._server.respond(request)
-        if response.stream is not None:
-            try:
-                await self._send_stream(request, response, response.stream)
-            except Exception:
-                logger.exception("the page %s failed", request.path)
-                self.abort()
-            return
-        self._is_answering = False
-        self.answers += 1
-        if self._transport is None:
-            return
-        keeps_alive = request.keeps_alive and not self._is_draining
-        self._transport.write(encode_response(response, with_body=request.method != "HEAD", keeps_alive=keeps_alive))
-        if not keeps_alive:
-            self._finish()
-            return
-        self._set_deadline(IDLE_TIMEOUT_S)
+        has_body, keeps_alive = request.method != "HEAD", request.keeps_alive and response.stream is None
+        self.is_answering = response.stream is not None  # a client that doesn't read may be evicted
         self._server.has_answered(self)
-        self._transport.resume_reading()
-        self._serve_next()
+        await self._send(encode_response(response, with_body=has_body, keeps_alive=keeps_alive))
+        if response.stream is not None and has_body:
+            await self._stream(response.stream)
+        self.answers += 1
+        return keeps_alive
 
-    async def _send_stream(
-        self, request: HttpRequest, response: HttpResponse, stream: AsyncGenerator[bytes, None]
-    ) -> None:
-        """Send the stream no faster than the client reads, then close the connection."""
-        self._streaming = asyncio.current_task()
-        async with aclosing(stream):
-            if self._transport is None:
-                return
-            has_body = request.method != "HEAD"
-            self._transport.write(encode_response(response, with_body=has_body, keeps_alive=False))
-            if has_body:
+    async def _stream(self, stream: AsyncGenerator[bytes, None]) -> None:
+        """Send a stream until it ends. It is cancelled as soon as the client leaves."""
+        serving = asyncio.current_task()
+        assert serving is not None
+        leaving = asyncio.create_task(self._until_closed())
+        leaving.add_done_callback(lambda _: leaving.cancelled() or serving.cancel())
+        try:
+            async with aclosing(stream):
                 async for chunk in stream:
-                    self._transport.write(chunk)
-                    await self._until_writable()
-        self._streaming = None
-        self._is_answering = False
-        self._finish()
+                    await self._send(chunk)
+        finally:
+            await end_task(leaving)
 
-    async def _until_writable(self) -> None:
-        if self._is_write_paused:
-            self._may_write.clear()
-            self._set_deadline(STALL_TIMEOUT_S)
-            await self._may_write.wait()
-            self._cancel_deadline()
+    async def _send(self, data: bytes) -> None:
+        for start in range(0, len(data), PIECE_BYTES):
+            if self._writer.is_closing():
+                raise EOFError
+            self._writer.write(data[start : start + PIECE_BYTES])
+            async with asyncio.timeout(STALL_TIMEOUT_S):
+                await self._writer.drain()
 
-    def _refuse(self, refusal: BadHttpRequest) -> None:
-        self._server.refused(self.peer, str(refusal))
-        assert self._transport is not None
-        response = HttpResponse(refusal.status, f"{refusal}\n".encode())
-        self._transport.write(encode_response(response, with_body=True, keeps_alive=False))
-        self._finish()
-
-    def _finish(self) -> None:
-        """Close our side, and give the client a moment to close its own."""
-        assert self._transport is not None
-        self._received.clear()
-        if self._is_draining:  # the client has already closed its side
-            self._transport.close()
-            return
-        self._is_draining = True
-        if self._transport.can_write_eof():
-            try:
-                self._transport.write_eof()
-            except OSError:  # the client is gone, and the event loop hasn't noticed yet
-                self._transport.abort()
-                return
-        self._transport.resume_reading()
-        self._set_deadline(DRAIN_TIMEOUT_S)
-
-    def _set_deadline(self, seconds: float) -> None:
-        self._cancel_deadline()
-        self._deadline = self._server.loop.call_later(seconds, self.abort)
-
-    def _cancel_deadline(self) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
+    async def _until_closed(self) -> None:
+        with suppress(OSError):
+            while await self._reader.read(PIECE_BYTES):
+                pass
 
 
 class HttpServer:
@@ -363,21 +289,16 @@ class HttpServer:
         self._pages = pages
         self._guard = guard
         self._server: asyncio.Server | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._is_empty = asyncio.Event()
-        self.loop: asyncio.AbstractEventLoop
+        self._tasks = Tasks(logger)
         #: Ordered by activity, most recent last.
         self.connections: dict[HttpConnection, None] = {}
-        self.is_stopping = False
-        self._giving_way: set[HttpConnection] = set()
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
 
     async def start(self) -> None:
         """Listen. Raises OSError if the address is unavailable. Call ``stop`` even after an error or cancellation."""
-        self.loop = asyncio.get_running_loop()
         # start serving separately: otherwise a caller that is cancelled here could never close the server
-        self._server = await self.loop.create_server(
-            lambda: HttpConnection(self), self._host, self._port, start_serving=False
+        self._server = await asyncio.start_server(
+            self._accept, self._host, self._port, limit=MAX_HEAD_BYTES, start_serving=False
         )
         await self._server.start_serving()
         self._host, self._port = self._server.sockets[0].getsockname()[:2]
@@ -386,18 +307,12 @@ class HttpServer:
         """Stop listening, drop all connections, and wait for the server's tasks to end."""
         if self._server is None:
             return
-        self.is_stopping = True
         close_soon(self._server)
         await has_closed()
         for connection in tuple(self.connections):
             connection.abort()
-        for task in self._tasks:
-            task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
-        while self.connections:
-            self._is_empty.clear()
-            await self._is_empty.wait()
+        await self._tasks.end()
+        self.connections.clear()
         await self._server.wait_closed()
         self._server = None
 
@@ -406,23 +321,19 @@ class HttpServer:
         """Host and port. After ``start``, the port is the one that was actually bound."""
         return self._host, self._port
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run ``work`` for a connection; ``stop`` waits for it."""
-        task = self.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    def take(self, connection: HttpConnection) -> bool:
-        """Admit a connection, evicting another at the limit. False if all others await their first response."""
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connection = HttpConnection(self, reader, writer)
+        is_admitted = len(self.connections) < MAX_CONNECTIONS or self._evict_one()
         self.connections[connection] = None
-        if len(self.connections) - len(self._giving_way) <= MAX_CONNECTIONS:
-            return True
-        others = [each for each in self.connections if each is not connection and each not in self._giving_way]
-        silent = next((each for each in others if not each.is_answering), None)
-        other = silent or max(others, key=lambda each: each.answers)
+        self._tasks.run(connection.serve(is_admitted=is_admitted), f"the HTTP connection from {connection.peer}")
+
+    def _evict_one(self) -> bool:
+        """Close a connection to make room. False if all await their first response."""
+        silent = next((each for each in self.connections if not each.is_answering), None)
+        other = silent or max(self.connections, key=lambda each: each.answers)
         if other.is_answering and not other.answers:
             return False
-        self._giving_way.add(other)
+        del self.connections[other]
         other.abort()
         why = "this one was idle the longest" if other is silent else "this one has had the most responses"
         self.refused(other.peer, f"more than {MAX_CONNECTIONS} connections are open, {why}")
@@ -435,16 +346,9 @@ class HttpServer:
 
     def refused(self, peer: str, why: str) -> None:
         """Log a refusal, with rate limiting."""
-        more = self._refusal_lines.take(self.loop.time())
+        more = self._refusal_lines.take(time.monotonic())
         if more is not None:
             logger.info("refused %s on the HTTP port: %s%s", peer, why, more)
-
-    def forget(self, connection: HttpConnection) -> None:
-        """A connection is gone."""
-        self.connections.pop(connection, None)
-        self._giving_way.discard(connection)
-        if not self.connections:
-            self._is_empty.set()
 
     async def respond(self, request: HttpRequest) -> HttpResponse:
         """The page that is asked for, or the reason why not."""

@@ -562,3 +562,20 @@ def test_a_stream_applies_backpressure_and_drops_a_stalled_client(monkeypatch: p
         await server.stop()
 
     run(scenario)
+
+
+@pytest.mark.asyncio
+async def test_a_long_last_response_is_sent_whole_however_long_that_takes(monkeypatch):
+    monkeypatch.setattr(http, "DRAIN_TIMEOUT_S", 0)
+    body = bytes(20 << 20)
+
+    async def page(request):
+        return HttpResponse(200, body)
+
+    server = HttpServer(("127.0.0.1", 0), {"/": page})
+    await server.start()
+    try:
+        async with asyncio.timeout(PATIENCE_S):
+            assert len((await exchange(server, closing("/"))).partition(b"\r\n\r\n")[2]) == len(body)
+    finally:
+        await server.stop()
