@@ -23,9 +23,9 @@ async def test_records_stay_in_order_while_their_partition_travels(
     refreshes: list[object] = []
     refresh = Cluster.refresh
 
-    async def counted(self: Cluster, topics: object) -> dict[str, int]:
+    async def counted(self: Cluster, topics: object, **how: bool) -> dict[str, int]:
         refreshes.append(self)
-        return await refresh(self, topics)
+        return await refresh(self, topics, **how)
 
     monkeypatch.setattr(Cluster, "refresh", counted)
     async with three_nodes(tmp_path) as nodes:
