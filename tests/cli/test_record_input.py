@@ -46,6 +46,13 @@ def test_saved_files_give_the_same_records(syntax: Syntax, text: str, key: bytes
         assert found == [Sent(key, "très".encode()), Sent(key, b"figs")]
 
 
+@pytest.mark.parametrize("syntax", [PLAIN, PAIRS, JSON])
+def test_lines_that_end_in_cr_alone_do_not_become_one_record(syntax: Syntax) -> None:
+    with pytest.raises(BadInput, match="CR alone"):
+        read(b'{"value": 1}\r{"value": 2}\r', syntax)
+    assert read(b"\xff\r\x01", PLAIN) == [Sent(None, b"\xff\r\x01")]
+
+
 bytes_or_none = st.none() | st.binary() | st.text().map(str.encode)
 names = st.binary().map(lambda name: name.decode("utf-8", "surrogateescape"))
 
@@ -57,9 +64,11 @@ def test_a_record_survives_a_json_round_trip(key, value, headers, timestamp) -> 
     assert read(line + b"\n" + pretty) == [Sent(key, value, tuple(headers), 3, timestamp)] * 2
 
 
-@pytest.mark.parametrize("value", [b'{"a":1.10,  "b":[1e400]}', b"0.1234567890123456789012", b"9" * 5000, b"false"])
+@pytest.mark.parametrize("value", [b'{"a":1.10,  "a":[1e400]}', b"0.1234567890123456789012", b"9" * 5000, b"false"])
 def test_a_value_that_is_json_is_stored_as_written(value: bytes) -> None:
-    assert read(b'{"key": %s, "value": %s }' % (value, value)) == [Sent(value, value)]
+    for headers in (b'[{"name": "h", "value": %s}]', b'{"h": [%s]}'):
+        line = b'{"key": %s, "value": %s , "partition": 1, "headers": %s}' % (value, value, headers % value)
+        assert read(line) == [Sent(value, value, (("h", value),), 1)]
 
 
 @pytest.mark.parametrize(
@@ -119,7 +128,7 @@ STORE = "use `walrusmq produce t` without --json"
         (b'{"value": "cut', "isn't valid JSON"),
         (b'{"value": 1}{"value": 2}', "text after the object"),
         (b'{"value": 1', "never ends"),
-        (b'{"\\u001b]0;": 1}', r"\\u001b"),
+        (b'{"\\u001b]0;": 1}', r"\u001b"),
         (RPK % b'"key": "k"', "--missing-value"),
         (RPK % b'"value_size": 3', "--meta-only"),
         (RPK % b'"value": "\\ufffd"', "binary data"),
@@ -129,7 +138,7 @@ STORE = "use `walrusmq produce t` without --json"
 def test_other_json_is_refused_with_the_cause(text: bytes, cause: str) -> None:
     with pytest.raises(BadInput, match=r"^line 2 ") as raised:
         read(b'{"value": null}\n%s\n{"value": null}\n' % text)
-    assert cause.replace("\\\\", "\\") in str(raised.value)
+    assert cause in str(raised.value)
 
 
 PIECES = [

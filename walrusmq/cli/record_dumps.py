@@ -27,6 +27,7 @@ PLACE = frozenset({"topic", "partition", "offset"})
 OUR_FIELDS = PLACE | {"timestamp", "key", "key" + BASE64, "value", "value" + BASE64, "headers"}
 KCAT_FIELDS = PLACE | {"tstype", "ts", "broker", "key", "payload", "headers"}
 HEADER_FIELDS = frozenset({"name", "name" + BASE64, "key", "value", "value" + BASE64})
+NUMBERS = frozenset({"partition", "timestamp", "ts"})
 RPK_LAST_FIELDS = ["timestamp", "partition", "offset"]
 """rpk's names are the same as ours. Only their order tells its dumps apart."""
 INCOMPLETE = {
@@ -39,10 +40,11 @@ INCOMPLETE = {
 """Fields which show that a dump can't restore its records."""
 
 Headers = tuple[tuple[str, bytes | None], ...]
+Fields = dict[str, Any]
 
 _BLANKS = re.compile(r"[ \t\r\n]*")
-# Numbers are read from their text where needed. int() refuses long ones.
-_decode = json.JSONDecoder(parse_int=float).raw_decode
+_NUMBER = re.compile(r"-?[0-9]{1,20}")
+_decode = json.JSONDecoder(parse_int=float).raw_decode  # only the text of numbers matters, and int() refuses long ones
 
 
 class Sent(NamedTuple):
@@ -63,14 +65,8 @@ class OtherJson(BadRecord):
     """The text isn't from a dump. It could be stored as it is."""
 
 
-class Field(NamedTuple):
-    """A JSON value, and its text as it was written."""
-
-    value: Any
-    text: str
-
-
-NULL = Field(None, "null")
+class _NeedsText(Exception):
+    """`json` has dropped something that matters: how a value was written, or a repeated field."""
 
 
 class DumpReader:
@@ -98,6 +94,11 @@ class DumpReader:
         if not self._begun and not bare.startswith(b"{"):
             hint = " (`jq -c '.[]'` takes a list apart)" if bare.startswith(b"[") else ""
             raise OtherJson(f"isn't a JSON object{hint}")
+        if not self._begun and bare.endswith(b"}"):
+            try:
+                return self._record(line)
+            except json.JSONDecodeError:
+                pass  # it may go on in the next line; if not, the error comes again below
         if self._begun and line.startswith(b"{") and self._begun[-MAX_SHOWN_CHARACTERS:].rstrip()[-1:] not in b"[,:":
             self.finish()  # the next record begins, so this one was cut off
         # Strings can't span lines, so every second piece between quotes is outside of them.
@@ -109,30 +110,38 @@ class DumpReader:
             raise BadRecord(f"begins an object of more than {MAX_RECORD_BYTES >> 20} MiB")
         if self._depth > 0 and len(pieces) % 2:
             return None
-        text = self._begun.decode("utf-8", "surrogateescape")  # kcat prints binary values as they are
+        whole = bytes(self._begun)
         self._begun.clear()
         self._depth = 0
         try:
-            return self._record(text)
+            return self._record(whole)
         except json.JSONDecodeError as error:
             place = f"column {error.colno}" + (f" of its line {error.lineno}" if error.lineno > 1 else "")
             raise BadRecord(f"isn't valid JSON ({error.msg.removesuffix(' at').lower()} at {place})") from None
-        except RecursionError:
-            raise BadRecord("is nested too deeply") from None
 
     def finish(self) -> None:
         """The input has ended. Raises BadRecord if it ended within an object."""
         if self._begun:
             raise BadRecord("begins a JSON object that never ends")
 
-    def _record(self, text: str) -> Sent:
-        fields = _object(text)
+    def _record(self, data: bytes) -> Sent:
+        text = data.decode("utf-8", "surrogateescape")  # kcat prints binary values as they are
+        try:
+            try:
+                return self._from_fields(_quickly(text), text)
+            except _NeedsText:
+                return self._from_fields(_as_written(text), text)
+        except RecursionError:
+            raise BadRecord("is nested too deeply") from None
+
+    def _from_fields(self, fields: Fields, text: str) -> Sent:
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
-        if unknown := [name for name in fields if name not in (KCAT_FIELDS if is_kcats else OUR_FIELDS)]:
-            if unknown[0] in INCOMPLETE and fields.keys() >= PLACE:
-                raise BadRecord(INCOMPLETE[unknown[0]])
-            raise OtherJson(f"has the field {_quoted(unknown[0])}, which records don't have")
+        if not (known := KCAT_FIELDS if is_kcats else OUR_FIELDS).issuperset(fields):
+            unknown = next(name for name in fields if name not in known)
+            if unknown in INCOMPLETE and fields.keys() >= PLACE:
+                raise BadRecord(INCOMPLETE[unknown])
+            raise OtherJson(f"has the field {_quoted(unknown)}, which records don't have")
         # Go writes this escape only in place of bytes that aren't UTF-8. It writes the real character unescaped.
         if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
             raise BadRecord("held binary data, which rpk replaced with \\ufffd: dump with `walrusmq consume --json`")
@@ -144,7 +153,7 @@ class DumpReader:
         timestamp_ms = _number(fields, "ts" if is_kcats else "timestamp", MAX_TIMESTAMP_MS)
         if timestamp_ms is not None and timestamp_ms in SECONDS and "offset" not in fields:
             raise OtherJson('has a "timestamp" in seconds, but a record\'s is in ms')
-        headers = tuple(_headers(fields.get("headers", NULL), errors))
+        headers = () if fields.get("headers") is None else tuple(_headers(fields["headers"], errors))
         partition = _number(fields, "partition", MAX_PARTITION)
         return Sent(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
 
@@ -159,12 +168,55 @@ class DumpReader:
         return b"" if self._missing_value == "empty" else None
 
 
-def _members(text: str) -> Iterator[tuple[str, Field]]:
-    """The members of an object, or the items of a list with empty names. `json` would lose the text of each."""
+def _unique(pairs: list[tuple[str, Any]]) -> Fields:
+    if len(fields := dict(pairs)) < len(pairs):
+        raise _NeedsText
+    return fields
+
+
+_decode_whole = json.JSONDecoder(object_pairs_hook=_unique).decode
+
+
+def _quickly(text: str) -> Fields:
+    """Enough for real dumps, whose keys and values are strings, and several times as fast as `_as_written`."""
+    try:
+        fields: Fields = _decode_whole(text)
+    except ValueError:  # a number may be too long for int()
+        raise _NeedsText from None
+    return fields
+
+
+def _as_written(text: str) -> Fields:
+    """A record's fields. A key or value that isn't a string or null becomes the text that it was written as."""
+    fields: Fields = _object(text)
+    for name, each in fields.items():
+        if name in NUMBERS:
+            fields[name] = int(each) if _NUMBER.fullmatch(each) else _leaf(each)
+        elif name == "headers" and each.startswith("{"):
+            fields[name] = {key: _header_as_written(values, "[") for key, values in _object(each).items()}
+        elif name == "headers" and each.startswith("["):
+            fields[name] = [_header_as_written(item, "{") for _, item in _members(each)]
+        else:
+            fields[name] = _leaf(each)
+    return fields
+
+
+def _header_as_written(text: str, opener: str) -> object:
+    if not text.startswith(opener):
+        return _leaf(text)
+    if opener == "[":
+        return [_leaf(each) for _, each in _members(text)]
+    return {name: _leaf(each) for name, each in _object(text).items()}
+
+
+def _leaf(text: str) -> object:
+    return json.loads(text) if text == "null" or text.startswith('"') else text
+
+
+def _members(text: str) -> Iterator[tuple[str, str]]:
+    """The name and text of each member of an object. The items of a list have empty names."""
 
     def after_blanks(at: int) -> int:
-        if text[at : at + 1] > " ":
-            return at
         blanks = _BLANKS.match(text, at)
         assert blanks is not None
         return blanks.end()
@@ -185,31 +237,30 @@ def _members(text: str) -> Iterator[tuple[str, Field]]:
             after('"', at)
             name, at = _decode(text, at)
             at = after(":", after_blanks(at))
-        value, end = _decode(text, at)
-        yield name, Field(value, text[at:end])
+        _, end = _decode(text, at)
+        yield name, text[at:end]
         at = after_blanks(end)
     if (end := after(closer, at)) < len(text):
         raise json.JSONDecodeError("text after the object", text, end)
 
 
-def _object(text: str) -> dict[str, Field]:
-    fields: dict[str, Field] = {}
-    for name, field in _members(text):
+def _object(text: str) -> dict[str, str]:
+    fields: dict[str, str] = {}
+    for name, each in _members(text):
         if name in fields:
             raise BadRecord(f"has the field {_quoted(name)} twice")
-        if len(fields) > len(OUR_FIELDS | KCAT_FIELDS):
-            break  # one of them is unknown
-        fields[name] = field
+        fields[name] = each
     return fields
 
 
-def _bytes(fields: dict[str, Field], name: str, errors: str) -> bytes | None:
-    encoded = fields.get(name + BASE64, NULL).value
-    if encoded is None:
-        if name + BASE64 in fields and name not in fields:
+def _bytes(fields: Fields, name: str, errors: str) -> bytes | None:
+    if name + BASE64 not in fields:
+        return _encoded(fields.get(name), errors)
+    if (encoded := fields[name + BASE64]) is None:
+        if name not in fields:
             raise BadRecord(f'has a "{name}{BASE64}" that is null: write "{name}": null')
-        return _encoded(fields.get(name, NULL), errors)
-    if fields.get(name, NULL).value is not None:
+        return _encoded(fields[name], errors)
+    if fields.get(name) is not None:
         raise BadRecord(f'has both "{name}" and "{name}{BASE64}"')
     try:
         return base64.b64decode(encoded, validate=True)
@@ -217,48 +268,45 @@ def _bytes(fields: dict[str, Field], name: str, errors: str) -> bytes | None:
         raise BadRecord(f'has a "{name}{BASE64}" that isn\'t base64') from None
 
 
-def _encoded(field: Field, errors: str) -> bytes | None:
-    """A string's characters, or the text of any other JSON value."""
-    if field.value is None:
+def _encoded(value: object, errors: str) -> bytes | None:
+    if value is None:
         return None
+    if not isinstance(value, str):
+        raise _NeedsText
     try:
-        return (field.value if isinstance(field.value, str) else field.text).encode("utf-8", errors)
+        return value.encode("utf-8", errors)
     except UnicodeEncodeError:
         raise BadRecord("isn't UTF-8: save the file as UTF-8") from None
 
 
-def _number(fields: dict[str, Field], name: str, most: int) -> int | None:
-    text = fields.get(name, NULL).text
-    if text in ("null", "-1"):  # Kafka's "none"
+def _number(fields: Fields, name: str, most: int) -> int | None:
+    if (number := fields.get(name)) is None or number == -1:  # Kafka's "none"
         return None
-    if not text.isdecimal() or len(text) > len(str(most)) or int(text) > most:
+    if type(number) is not int or not 0 <= number <= most:
         raise OtherJson(f'has a "{name}" that isn\'t a whole number from 0 to {most}')
-    return int(text)
+    return number
 
 
-def _headers(field: Field, errors: str) -> Iterator[tuple[str, bytes | None]]:
-    for name, value in _header_pairs(field, errors):
+def _headers(headers: object, errors: str) -> Iterator[tuple[str, bytes | None]]:
+    for name, value in _header_pairs(headers, errors):
         if name is None:
             raise OtherJson("has a header without a name")
         yield name.decode("utf-8", "surrogateescape"), value
 
 
-def _header_pairs(field: Field, errors: str) -> Iterator[tuple[bytes | None, bytes | None]]:
+def _header_pairs(headers: object, errors: str) -> Iterator[tuple[bytes | None, bytes | None]]:
     """We and rpk list objects. kcat lists names and values in turn, or maps each name to a list of values."""
-    if field.value is None:
-        return
-    if isinstance(field.value, dict):
-        for name, each in _members(field.text):
-            for _, value in _members(each.text) if isinstance(each.value, list) else [("", each)]:
-                yield _encoded(Field(name, ""), errors), _encoded(value, errors)
-        return
-    items = [each for _, each in _members(field.text)] if isinstance(field.value, list) else [field]
-    if all(isinstance(each.value, dict) and each.value.keys() <= HEADER_FIELDS for each in items):
-        for fields in (_object(each.text) for each in items):
+    items: list[Any] = headers if isinstance(headers, list) else [headers]
+    if isinstance(headers, dict):
+        for name, values in headers.items():
+            for value in values if isinstance(values, list) else [values]:
+                yield _encoded(name, errors), _encoded(value, errors)
+    elif all(isinstance(each, dict) and each.keys() <= HEADER_FIELDS for each in items):
+        for fields in items:
             yield _bytes(fields, "key" if "key" in fields else "name", errors), _bytes(fields, "value", errors)
-    elif len(items) % 2 == 0 and all(isinstance(each.value, str) for each in items[::2]):
-        for key, value in zip(items[::2], items[1::2], strict=True):
-            yield _encoded(key, errors), _encoded(value, errors)
+    elif len(items) % 2 == 0 and all(isinstance(each, str) or each is None for each in items):
+        for name, value in zip(items[::2], items[1::2], strict=True):
+            yield _encoded(name, errors), _encoded(value, errors)
     else:
         raise OtherJson('has "headers" that aren\'t like [{"name": "n", "value": "v"}]')
 

@@ -50,6 +50,8 @@ class LineReader:
         lines, dump = self._lines, self._dump
         try:
             for line in lines.feed(chunk) if chunk else lines.finish():
+                if not chunk and lines.count == 1 and _has_lines_ending_in_cr(line):
+                    raise BadInput("the lines end in CR alone: save them with LF, or send one record with --file")
                 if dump is None or not dump.is_amid_record:
                     self._first_line = lines.count
                 if (sent := self._from_text(line) if dump is None else dump.take(line)) is not None:
@@ -78,6 +80,11 @@ class LineReader:
         if self._lines.count > self._first_line:
             return f". --json reads dumps of topics. To store each object whole, use `jq -c . | {command}`"
         return f". --json reads dumps of topics. To store each line as it is, use `{command}` without --json"
+
+
+def _has_lines_ending_in_cr(content: bytes) -> bool:
+    """Some spreadsheets on macOS save text like that. In binary data, a CR means nothing."""
+    return b"\r" in content and content.translate(None, b"\r\t").decode(errors="surrogateescape").isprintable()
 
 
 class Input:
