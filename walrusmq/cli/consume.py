@@ -21,13 +21,11 @@ from walrusmq.cli.topics import existing
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from walrusmq.client import Admin, Consumer, TopicPartition
+    from walrusmq.client import Admin, Consumer, Record, TopicPartition
     from walrusmq.client.admin import Segment
 
 CHECK_INTERVAL_S = 0.5
 """How often to look after the leaders, the output's reader and the commits."""
-END_CHECK_S = 0.05
-"""A partition can reach its end without a record, because markers of transactions have offsets too."""
 COMMIT_INTERVAL_S = 5.0
 STUCK_AFTER_S = 2.0
 """After this long without a record from a partition, ask whether the nodes that have the next one are up."""
@@ -278,23 +276,36 @@ class Reading:
             self._printer.output.check_reader(LEAVING_READER_S)
 
     async def _print(self, left: int | None) -> None:
+        batches = self._consumer.batches(None if left is None else 1) if self._follows else self._until_end(left)
+        async for records in batches:
+            await self._printer.print(records)
+            if left is not None and (left := left - len(records)) <= 0:
+                return
+
+    async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
+        """Whole batches for speed, as long as they flow. Then ``read``, which copes with rebalances and deletions."""
         consumer = self._consumer
-        timeout_s = CHECK_INTERVAL_S if self._follows else END_CHECK_S
-        while left != 0 and (self._follows or self._has_more()):
-            for where, records in (await consumer.getmany(timeout_ms=timeout_s * 1000, max_records=left)).items():
-                wanted = records
-                if not self._follows and records[-1].offset >= (end := self._ends.get(where, 0)):
-                    wanted = [record for record in records if record.offset < end]
-                    consumer.seek(where, records[len(wanted)].offset)
-                    consumer.pause(where)
-                await self._printer.print(wanted)
-                left = None if left is None else left - len(wanted)
+        while self._has_more():
+            found = await consumer.getmany(timeout_ms=CHECK_INTERVAL_S * 1000, max_records=left)
+            if not found:
+                break
+            ((where, records),) = found.items()
+            if records[-1].offset >= (end := self._ends.get(where, 0)):
+                wanted = [record for record in records if record.offset < end]
+                consumer.seek(where, records[len(wanted)].offset)
+                consumer.pause(where)
+                records = wanted
+            yield records
+            left = None if left is None else left - len(records)
+        if self._has_more():
+            async for record in consumer.read(until="end"):
+                yield [record]
 
     def _has_more(self) -> bool:
-        """Whether a partition is unfinished. One that has gone to another member is that member's job."""
+        """Whether a partition may have records left. One that isn't assigned may come back after a rebalance."""
         assigned = self._consumer.assignment()
         return any(
-            where in assigned and ((position := self._consumer.position(where)) is None or position < end)
+            where not in assigned or (position := self._consumer.position(where)) is None or position < end
             for where, end in self._ends.items()
         )
 
@@ -334,7 +345,7 @@ class Reading:
             if self._follows or where not in consumer.assignment() or consumer.position(where) != stuck[where]:
                 continue
             if self._is_in_group:
-                del self._ends[where]
+                self._ends.pop(where, None)
                 consumer.pause(where)
             else:
                 consumer.seek(where, end)
