@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import pytest
 from confluent_kafka import Producer
 
-from walrusmq.blocking import Consumer
+from walrusmq.blocking import Admin, Consumer
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
@@ -132,3 +132,14 @@ def test_a_rebalance_hands_over_after_the_printed_records(broker: Broker, group:
         process.terminate()
         assert process.communicate(timeout=PATIENCE_S) == (b"", b"")
         assert process.returncode == 0
+
+
+def test_a_topic_that_is_deleted_halfway_is_no_success(broker: Broker) -> None:
+    for _ in range(8):  # more than a consumer fetches ahead
+        broker.send("doomed", b"x" * 900_000)
+    with running(broker, "consume", "doomed") as process, Admin(broker.bootstrap_servers) as admin:
+        wait_for_output(process)
+        admin.delete_topic("doomed")
+        _, told = process.communicate(timeout=PATIENCE_S)
+    assert process.returncode == 1
+    assert b"doomed" in told

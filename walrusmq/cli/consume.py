@@ -168,6 +168,7 @@ class Partitions:
 
     def __init__(self, admin: Admin, topics: Sequence[str], number: int | None, start: Start) -> None:
         self._admin, self._topics, self._number, self._start = admin, topics, number, start
+        self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
         self.offline: set[TopicPartition] = set()
         self._reported: set[tuple[TopicPartition, int]] = set()
@@ -182,10 +183,12 @@ class Partitions:
         """Look up the leaders, and report those that are down. Raises Failed for an unknown topic or partition."""
         from walrusmq.client import TopicPartition
 
+        topics = [await existing(self._admin, name) for name in self._topics]
+        self._ids = {topic.name: topic.topic_id for topic in topics}
         leaders = {
-            TopicPartition(topic, each.partition): each.leader
-            for topic in self._topics
-            for each in (await existing(self._admin, topic)).partitions
+            TopicPartition(topic.name, each.partition): each.leader
+            for topic in topics
+            for each in topic.partitions
             if self._number in (None, each.partition)
         }
         if not leaders:
@@ -194,6 +197,12 @@ class Partitions:
         if names := ", ".join(map(str, sorted(offline - self.offline))):
             report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
         self._online, self.offline = leaders.keys() - offline, offline
+
+    async def check_not_deleted(self) -> None:
+        """Raise Failed if a topic has been deleted since `refresh`, even if it was created again."""
+        for name, topic_id in self._ids.items():
+            if (await existing(self._admin, name)).topic_id != topic_id:
+                raise Failed(f"topic {name} was deleted before all of its records were read")
 
     async def assign(self, consumer: Consumer) -> None:
         """Start reading the online partitions. A leader that has just died is still listed, so keep checking."""
@@ -206,11 +215,13 @@ class Partitions:
 
     async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
         offset, last = self._start
-        ends = {} if self._start == Start() else await consumer.end_offsets(new)
+        ends = await consumer.end_offsets(new)  # this also waits for a leader that has just died
         old = consumer.assignment()
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
         await consumer.assign(old | new)
+        if self._start == Start():
+            return
         for where, end in ends.items():
             first = consumer.position(where) or 0
             if offset is not None and offset < first:
@@ -300,6 +311,7 @@ class Reading:
         if self._has_more():
             async for record in consumer.read(until="end"):
                 yield [record]
+            await self._partitions.check_not_deleted()
 
     def _has_more(self) -> bool:
         """Whether a partition may have records left. One that isn't assigned may come back after a rebalance."""
