@@ -7,7 +7,9 @@ event loop in a thread of its own. Ctrl-C interrupts every call.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextvars
+import logging
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -17,17 +19,21 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
+from walrusmq.client.listeners import Partitions, inside_a_listener
+from walrusmq.client.loop_thread import Call, LoopThread
+from walrusmq.client.progress import THREAD
 from walrusmq.client.records import K, Record, V
 
-WIND_DOWN_S = 5.0
-"""The wait for tasks that are still running when a client stops. They are cancelled, and usually end at once."""
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
+
+log = logging.getLogger("walrusmq.client")
 
 
 class AsyncClient(Protocol):
     """What the asyncio clients have in common."""
 
     async def start(self) -> None: ...
+    async def close(self) -> None: ...
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None: ...
@@ -44,15 +50,14 @@ class Blocking(Generic[C]):
     """An asyncio client, and the thread in which it runs."""
 
     _client: C
+    _thread: LoopThread | None = None
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
-        if self._is_open():
+        if self._thread is not None:
+            self._thread.check_caller()
             return
-        self._loop = asyncio.new_event_loop()
-        name = f"walrusmq {type(self).__name__}"
-        self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
-        self._thread.start()
+        self._thread = LoopThread.open(f"walrusmq {type(self).__name__}")
         try:
             self._run(self._client.start())
         except BaseException:
@@ -61,7 +66,7 @@ class Blocking(Generic[C]):
 
     def close(self) -> None:
         """Finish, and disconnect."""
-        self.__exit__(*sys.exc_info())
+        self._close(self._client.close)
 
     stop = close
 
@@ -72,53 +77,42 @@ class Blocking(Generic[C]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if not self._is_open():
+        self._close(partial(self._client.__aexit__, kind, error, traceback))
+
+    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        thread = self._thread
+        if thread is None or thread.is_inherited:
             return
+        thread.check_caller()
         try:
-            self._run(self._client.__aexit__(kind, error, traceback))
+            self._run(close())
         finally:
             self._stop()
 
-    def _run(self, work: Coroutine[Any, Any, R]) -> R:
-        """Run work in the client's event loop, and wait for it."""
-        if not self._is_open():
+    def _run(self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R:
+        """Run work in the client's event loop, and wait for it. For ``undo``, see `LoopThread.wait_for`."""
+        thread = self._thread
+        if thread is None:
             work.close()
             raise client.Closed("the client isn't open: use `with`, or call start()")
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result()
-        except BaseException:
-            future.cancel()
-            raise
-
-    def _iterate(self, iterator: AsyncIterator[R]) -> Iterator[R]:
-        async def advance() -> tuple[R] | None:
-            async for each in iterator:
-                return (each,)
-            return None
-
-        while (found := self._run(advance())) is not None:
-            yield found[0]
-
-    def _is_open(self) -> bool:
-        return hasattr(self, "_loop") and not self._loop.is_closed()
+        context = contextvars.copy_context()
+        context.run(THREAD.set, threading.current_thread())
+        return thread.wait_for(Call(work), context, undo)
 
     def _stop(self) -> None:
-        async def wind_down() -> None:
-            """Let a call that Ctrl-C has interrupted close its connections."""
-            if others := asyncio.all_tasks() - {asyncio.current_task()}:
-                await asyncio.wait(others, timeout=WIND_DOWN_S)
-            await self._loop.shutdown_asyncgens()
-            self._loop.stop()
-
-        asyncio.run_coroutine_threadsafe(wind_down(), self._loop)
-        self._thread.join()
-        self._loop.close()
+        thread, self._thread = self._thread, None
+        if thread is not None:
+            thread.release()
 
 
 def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Tell type checkers and editors that a constructor takes the arguments of an asyncio client."""
-    return lambda constructor: constructor
+
+    def mark(constructor: Callable[..., None]) -> Callable[..., None]:
+        constructor.__wrapped__ = getattr(make, "__origin__", make).__init__  # type: ignore[attr-defined]
+        return constructor
+
+    return mark
 
 
 def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
@@ -134,8 +128,9 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
 class DeliveryFuture(Future[client.RecordMetadata]):
     """A delivery that threads can wait for. As with a delivery, `flush` raises only errors that nobody has seen."""
 
-    def __init__(self, delivery: client.Delivery) -> None:
+    def __init__(self, delivery: client.Delivery, thread: LoopThread) -> None:
         super().__init__()
+        self._thread = thread
         self.set_running_or_notify_cancel()
         self._delivery = delivery
         delivery.add_done_callback(self._finish)
@@ -147,6 +142,8 @@ class DeliveryFuture(Future[client.RecordMetadata]):
             self.set_exception(delivery.batch.error)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
+        if not self.done():
+            self._thread.check_caller()
         super().exception(timeout)
         return self._delivery.exception()
 
@@ -162,10 +159,16 @@ def delivering(
 
     @wraps(method)
     def call(self: Blocking[C], /, *args: P.args, **kwargs: P.kwargs) -> Future[client.RecordMetadata]:
-        async def work() -> DeliveryFuture:
-            return DeliveryFuture(await method(self._client, *args, **kwargs))
+        thread = self._thread
 
-        return self._run(work())
+        async def work() -> DeliveryFuture:
+            assert thread is not None
+            return DeliveryFuture(await method(self._client, *args, **kwargs), thread)
+
+        future = self._run(work())
+        if _exit.has_begun:  # no later exit hook would deliver it
+            _exit.flush()
+        return future
 
     return call
 
@@ -197,10 +200,50 @@ class Producer(Blocking[AsyncProducer]):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._client = client.Producer(*args, **kwargs)
 
+    def start(self) -> None:
+        """Connect. Raises ConnectError if no broker answers."""
+        super().start()
+        _exit.add(self)
+
+    def _stop(self) -> None:
+        _exit.producers.discard(self)
+        super()._stop()
+
     send = waiting(AsyncProducer.send)
     enqueue = delivering(AsyncProducer.enqueue)
     send_and_wait = send
     flush = waiting(AsyncProducer.flush)
+
+
+class Exit:
+    """Delivers the records of producers that are still open when the program ends. They stay open for later hooks."""
+
+    def __init__(self) -> None:
+        self.producers: set[Producer] = set()
+        self.has_begun = False
+        atexit.register(self.flush)
+
+    def add(self, producer: Producer) -> None:
+        multiprocessing = sys.modules.get("multiprocessing")
+        if multiprocessing is not None and multiprocessing.parent_process() is not None and not self._open():
+            from multiprocessing.util import Finalize  # its processes skip the hooks of atexit
+
+            Finalize(None, self.flush, exitpriority=0)
+        self.producers.add(producer)
+
+    def flush(self) -> None:
+        self.has_begun = True
+        for producer in self._open():
+            try:
+                producer.flush()
+            except client.ClientError as error:
+                log.error("the program has ended, and records were lost: %s", error)
+
+    def _open(self) -> list[Producer]:
+        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_inherited]
+
+
+_exit = Exit()
 
 
 class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
@@ -214,10 +257,43 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
     @arguments_of(AsyncConsumer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._listening: set[threading.Thread] = set()
         for name in LISTENERS:  # they run in threads, so that they may block
             if kwargs.get(name) is not None:
-                kwargs[name] = partial(asyncio.to_thread, kwargs[name])
+                kwargs[name] = partial(asyncio.to_thread, partial(self._listen, kwargs[name]))
         self._client = client.Consumer(*args, **kwargs)
+
+    def _listen(self, listener: Callable[[Partitions], object], partitions: Partitions) -> None:
+        self._listening.add(threading.current_thread())
+        try:
+            listener(partitions)
+        finally:
+            self._listening.remove(threading.current_thread())
+
+    def _refuse_in_listener(self) -> None:
+        if threading.current_thread() in self._listening:
+            raise inside_a_listener()
+
+    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._refuse_in_listener()
+        super()._close(close)
+
+    def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
+        """Get records. If Ctrl-C strikes while they are on their way, they come next."""
+        self._refuse_in_listener()
+        return self._run(read(), partial(self._client._give_back, threading.current_thread()))
+
+    def _iterate(self, iterator: AsyncIterator[R]) -> Iterator[R]:
+        async def advance() -> tuple[R] | None:
+            async for each in iterator:
+                return (each,)
+            return None
+
+        def each() -> Iterator[R]:
+            while (found := self._read(advance)) is not None:
+                yield found[0]
+
+        return self._client._watched(each(), threading.current_thread())
 
     beginning_offsets = waiting(AsyncConsumer.beginning_offsets)
     end_offsets = waiting(AsyncConsumer.end_offsets)
@@ -248,13 +324,13 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
     def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
-        return self._run(self._client.getone())
+        return self._read(self._client.getone)
 
     def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
     ) -> dict[client.TopicPartition, list[Record[K, V]]]:
         """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
-        return self._run(self._client.getmany(timeout_ms=timeout_ms, max_records=max_records))
+        return self._read(partial(self._client.getmany, timeout_ms=timeout_ms, max_records=max_records))
 
     def process(
         self,
@@ -267,6 +343,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         until: str | None = None,
     ) -> None:
         """Call ``handle`` in threads, for up to ``concurrency`` records at the same time."""
+        self._refuse_in_listener()
         with ThreadPoolExecutor(concurrency) as threads:
 
             async def in_thread(record: Record[K, V]) -> None:

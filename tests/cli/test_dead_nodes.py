@@ -60,12 +60,13 @@ def test_the_lag_of_groups_leaves_out_partitions_without_a_leader(
     assert f"leader is down: halves-{1 - led}" in err
 
 
-def test_the_error_for_a_leaderless_partition_gives_the_cause(half_led: tuple[str, int]) -> None:
-    with (
-        pytest.raises(BrokerError, match="the node that leads it is down"),
-        Consumer(half_led[0], "halves", request_timeout_ms=100),
-    ):
-        pass
+def test_the_error_for_a_leaderless_partition_comes_last_and_gives_the_cause(half_led: tuple[str, int]) -> None:
+    address, led = half_led
+    with Consumer(address, "halves", request_timeout_ms=1000) as consumer:
+        records = consumer.read(until="end")
+        assert next(records).partition == led
+        with pytest.raises(BrokerError, match="the node that leads it is down"):
+            list(records)
 
 
 def test_consume_prints_what_it_can_and_names_the_rest(

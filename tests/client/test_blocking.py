@@ -44,12 +44,7 @@ def test_ctrl_c_interrupts_calls_that_wait_for_a_broker_that_hangs(walrus: Broke
     def interrupt(call: Callable[[], object]) -> None:
         def press_when_it_waits() -> None:
             main = threading.main_thread().ident
-            eventually(
-                lambda: (
-                    [each.name for each in traceback.extract_stack(sys._current_frames()[main], 2)]
-                    == ["result", "wait"]
-                )
-            )
+            eventually(lambda: "acquire" in traceback.extract_stack(sys._current_frames()[main], 1)[0].line)
             pressed.append(time.monotonic())
             signal.pthread_kill(main, signal.SIGINT)
 

@@ -71,7 +71,9 @@ async def test_a_record_is_redelivered_if_its_handler_raises(bootstrap: str, top
     with pytest.raises(AssertionError):
         await fail_at_4()
     async with quick(bootstrap, topic) as consumer:
-        assert (await consumer.getone()).offset == 4
+        async for record in consumer:
+            assert record.offset == 4
+            break
     async with quick(bootstrap, topic) as consumer:
         assert (await consumer.getone()).offset == 5
 
@@ -138,7 +140,7 @@ async def test_restarting_a_static_member_causes_no_rebalance(bootstrap: str, to
             had = consumer.assignment()
         async with static("restarts") as consumer:
             assert consumer.assignment() == had
-    assert changes == ["stays +4", "stays -2", "restarts +2", "restarts +2"]
+    assert changes == ["stays +4", "stays -2", *["restarts +2", "restarts -2"] * 2, "stays -2"]
 
 
 async def test_an_evicted_member_calls_on_lost_and_rejoins(bootstrap: str, topic: str) -> None:
@@ -160,7 +162,7 @@ async def test_an_evicted_member_calls_on_lost_and_rejoins(bootstrap: str, topic
         await admin.ask(request, coordinator=topic)
         await until(lambda: len(told) == 3)
         assert (await consumer.getone()).offset == 0
-    assert told == ["assigned", "lost", "assigned"]
+    assert told == ["assigned", "lost", "assigned", "revoked"]
 
 
 @pytest.mark.parametrize("assignor", ["cooperative-sticky", "range"])

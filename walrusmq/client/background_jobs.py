@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
 
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import ClientError, Closed
 
 PAUSE_S = 0.1
 """The delay after a failure."""
@@ -78,6 +79,22 @@ class BackgroundJobs:
         """Wait until all jobs have stopped."""
         if running := [task for task in self._tasks.values() if not task.done()]:
             await asyncio.wait(running)
+
+
+def watched(work: Coroutine[Any, Any, None], whose: str, fail: Callable[[BaseException], None]) -> asyncio.Task[None]:
+    """Start a task that runs as long as its client. Whatever ends it goes to ``fail``."""
+
+    def ended(task: asyncio.Task[None]) -> None:
+        if task.cancelled():
+            fail(Closed(f"the {whose}'s tasks were cancelled: close it, and create a new one"))
+        elif (error := task.exception()) is not None:
+            if not isinstance(error, ClientError):
+                log.error("the %s has failed", whose, exc_info=error)
+            fail(error)
+
+    task = asyncio.create_task(work)
+    task.add_done_callback(ended)
+    return task
 
 
 def guarded(callback: Callable[[], None], whose: str, fail: Callable[[BaseException], None]) -> Callable[[], None]:

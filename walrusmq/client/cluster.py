@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import os
 import ssl
 from collections.abc import Callable, Coroutine, Iterable
 from functools import wraps
@@ -12,7 +13,17 @@ from typing import Any, TypeVar, cast
 
 from walrusmq.client.addresses import address_text, parse_addresses
 from walrusmq.client.connection import MAX_THROTTLE_S, SILENCE_S, Connection
-from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check_positive, the_one
+from walrusmq.client.errors import (
+    FORKED,
+    BrokerError,
+    ClientError,
+    Closed,
+    ConnectError,
+    Timeout,
+    check_positive,
+    the_one,
+)
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.login import Login
 from walrusmq.client.metadata import Metadata, Node, Topic, can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
@@ -59,6 +70,8 @@ class Backoff:
         """Wait before the next attempt. Raises ``problem``, or Timeout if there is none, when no time is left."""
         if self.left_s <= self._next_s or (isinstance(problem, ConnectError) and not problem.is_retriable):
             raise problem or Timeout(f"{what} took longer than {self._timeout_s:g} s")
+        if is_frozen(self._loop):
+            raise cannot_wait(problem or what)
         is_lasting = self._timeout_s - self.left_s >= SILENCE_S
         is_down = isinstance(problem, ConnectError) and self._next_s == LAST_BACKOFF_S
         if problem is not None and (is_lasting or is_down) and not self._has_warned:
@@ -77,6 +90,7 @@ def bounded(method: Method) -> Method:
     @wraps(method)
     async def call(client: Any, *args: Any, **kwargs: Any) -> Any:
         cluster: Cluster = client._cluster
+        cluster.check_caller()
         loop, limit_s = asyncio.get_running_loop(), cluster.request_timeout_s + GRACE_S
         latest = loop.time() + limit_s + MAX_THROTTLE_S
         limit = asyncio.timeout(None)
@@ -140,9 +154,13 @@ class Cluster:
         """The refreshes that haven't been sent yet, with their topics, by whether they may create them."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._pid = 0
 
     async def start(self) -> None:
         """Connect to any of the addresses, and discover the nodes. On failure, close and raise ConnectError."""
+        self.check_caller()
+        self._loop, self._pid = asyncio.get_running_loop(), os.getpid()
         try:
             await self._learn_nodes()
             if (UNKNOWN_NODE, "") in self._connections:
@@ -150,6 +168,19 @@ class Cluster:
         except BaseException:
             await self.close()
             raise
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that started the client. The connections are the parent's."""
+        return self._loop is not None and self._pid != os.getpid()
+
+    def check_caller(self) -> None:
+        """Raise Closed if the caller would wait for an event loop that isn't its own."""
+        if self.is_inherited:
+            raise Closed(FORKED)
+        if self._loop is not None and not self._is_closed and asyncio._get_running_loop() is not self._loop:
+            advice = "create one in each loop, or use walrusmq.blocking"
+            raise Closed(f"the client belongs to the event loop that started it: {advice}")
 
     async def _learn_nodes(self) -> None:
         """A cluster without live nodes is no reason to fail yet: the client may be here to find out why."""
@@ -171,6 +202,8 @@ class Cluster:
 
     async def close(self) -> None:
         """Close all connections."""
+        if self.is_inherited:
+            return
         self._is_closed = True
         tasks = list(self._tasks)
         for task in tasks:
@@ -436,6 +469,7 @@ class Cluster:
         request: Any,
         error_codes: Callable[[Any], Iterable[int]],
         *,
+        version: int | None = None,
         purpose: str = "",
         wait_s: float = 0,
     ) -> Any:
@@ -448,7 +482,7 @@ class Cluster:
             problem: ClientError | None = None
             try:
                 node_id = await self.coordinator(group)
-                response = await self.ask_node(node_id, request, purpose=purpose, wait_s=wait_s)
+                response = await self.ask_node(node_id, request, version=version, purpose=purpose, wait_s=wait_s)
                 code = next((code for code in error_codes(response) if code in NOT_THE_COORDINATOR), 0)
                 if not code:
                     return response

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from struct import Struct
 
-from walrusmq.client.cluster import Cluster
-from walrusmq.client.errors import check, the_one
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.cluster import Backoff, Cluster
+from walrusmq.client.errors import BrokerError, check, the_one
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.protocol.codec import codec
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
@@ -25,6 +26,8 @@ from walrusmq.protocol.messages.offset_fetch import (
 
 _VERSION = Struct(">h")
 LATEST_ASSIGNMENT = 3
+FIRST_VERSION_WITH_IDS = 10
+"""The first version of OffsetCommit that identifies topics by id."""
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
@@ -40,9 +43,21 @@ def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
 
 
 async def fetch_committed(
-    cluster: Cluster, group: str, partitions: Iterable[TopicPartition] | None, *, require_stable: bool = True
+    cluster: Cluster, group: str, partitions: Collection[TopicPartition] | None, *, require_stable: bool = True
 ) -> dict[TopicPartition, int]:
     """The committed offsets of these partitions, or of all. Those without one are left out. Raises a ClientError."""
+    backoff = Backoff(cluster.request_timeout_s)
+    while True:
+        committed, pending = await fetch_some_committed(cluster, group, partitions, require_stable=require_stable)
+        if not pending:
+            return committed
+        await backoff.wait("fetching offsets", pending[min(pending)])
+
+
+async def fetch_some_committed(
+    cluster: Cluster, group: str, partitions: Iterable[TopicPartition] | None, *, require_stable: bool = True
+) -> tuple[dict[TopicPartition, int], dict[TopicPartition, BrokerError]]:
+    """Try once. Returns the offsets, and the partitions to ask for again, such as those in an open transaction."""
     topics = None
     if partitions is not None:
         topics = [
@@ -57,46 +72,55 @@ async def fetch_committed(
         return [each.error_code for each in response.groups]
 
     response = await cluster.ask_coordinator(group, request, codes)
-    answer = the_one(response.groups, f"the offsets of group {group}")
-    check(answer.error_code, f"the offsets of group {group}")
-    committed = {}
-    for topic in answer.topics:
+    result = the_one(response.groups, f"the offsets of group {group}")
+    check(result.error_code, f"the offsets of group {group}")
+    committed, pending = {}, {}
+    for topic in result.topics:
         for each in topic.partitions:
-            check(each.error_code, f"the offset of group {group} in {topic.name}-{each.partition_index}")
-            if each.committed_offset >= 0:
-                committed[TopicPartition(topic.name, each.partition_index)] = each.committed_offset
-    return committed
+            where = TopicPartition(topic.name, each.partition_index)
+            if each.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                pending[where] = BrokerError(each.error_code, f"the offset of group {group} in {where}")
+                if not pending[where].is_retriable:
+                    raise pending[where]
+            elif each.committed_offset >= 0:
+                committed[where] = each.committed_offset
+    return committed, pending
 
 
-async def commit(
+async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+    """Commit offsets from outside an empty group. Raises a ClientError."""
+    commits = [(where, NO_TOPIC_ID, offset) for where, offset in offsets.items()]
+    codes = await send_commit(cluster, OffsetCommitRequest(group_id=group), commits, None)
+    for where, code in zip(offsets, codes, strict=True):
+        check(code, f"committing for group {group} in {TopicPartition(*where)}")
+
+
+async def send_commit(
     cluster: Cluster,
-    group: str,
-    offsets: Mapping[TopicPartition, int],
-    *,
-    generation: int = -1,
-    member_id: str = "",
-    instance_id: str | None = None,
-) -> None:
-    """Commit offsets, as a member or from outside an empty group. Raises a ClientError."""
-    topics: dict[str, OffsetCommitRequestTopic] = {}
-    for (name, partition), offset in offsets.items():
-        each = OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset, committed_metadata="")
-        topics.setdefault(name, OffsetCommitRequestTopic(name=name)).partitions.append(each)
-    request = OffsetCommitRequest(
-        group_id=group,
-        generation_id_or_member_epoch=generation,
-        member_id=member_id,
-        group_instance_id=instance_id,
-        topics=[*topics.values()],
-    )
+    request: OffsetCommitRequest,
+    commits: Iterable[tuple[TopicPartition, bytes, int]],
+    version: int | None,
+) -> list[int]:
+    """Add partitions, with their topic ids and offsets, to a request, and send it. Returns the error code of each."""
+    topics: dict[bytes | str, OffsetCommitRequestTopic] = {}
+    keys = []
+    for (name, number), topic_id, offset in commits:
+        topic_key = topic_id if version == FIRST_VERSION_WITH_IDS else name
+        each = OffsetCommitRequestPartition(partition_index=number, committed_offset=offset, committed_metadata="")
+        topics.setdefault(topic_key, OffsetCommitRequestTopic(name=name, topic_id=topic_id)).partitions.append(each)
+        keys.append((topic_key, number))
+    request.topics = [*topics.values()]
 
-    def codes(response: OffsetCommitResponse) -> list[int]:
-        return [each.error_code for topic in response.topics for each in topic.partitions]
+    def codes(response: OffsetCommitResponse) -> dict[tuple[bytes | str, int], int]:
+        return {
+            (topic.name or topic.topic_id, each.partition_index): each.error_code
+            for topic in response.topics
+            for each in topic.partitions
+        }
 
-    response = await cluster.ask_coordinator(group, request, codes)
-    for topic in response.topics:
-        for each in topic.partitions:
-            check(each.error_code, f"committing for group {group} in {topic.name}-{each.partition_index}")
+    response = await cluster.ask_coordinator(request.group_id, request, lambda it: codes(it).values(), version=version)
+    results = codes(response)
+    return [results.get(key, ErrorCode.UNKNOWN_SERVER_ERROR) for key in keys]
 
 
 def decode_assignment(data: bytes) -> tuple[TopicPartition, ...]:

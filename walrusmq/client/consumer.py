@@ -4,27 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import ssl
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Generic, Self
+from typing import Any, Generic, Self, TypeVar
 
+from walrusmq.client.background_jobs import watched
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import fetch_committed
 from walrusmq.client.errors import AsyncioOnly, BrokerError, Closed, Unreadable, check_positive
 from walrusmq.client.fetcher import Fetcher
-from walrusmq.client.group import Group, Listener, Listeners
+from walrusmq.client.group import Group
+from walrusmq.client.listeners import Listener, Listeners
 from walrusmq.client.member import Member
 from walrusmq.client.metadata import Topic, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.positions import USER, Position
 from walrusmq.client.processing import ORDERS, Processor
 from walrusmq.client.producer import Producer
+from walrusmq.client.progress import Holder, current_holder
 from walrusmq.client.reader import Reader
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.tracing import Tracer, for_client
 from walrusmq.protocol.error_codes import ErrorCode
+
+log = logging.getLogger("walrusmq.client")
+
+T = TypeVar("T")
 
 
 class Consumer(AsyncioOnly, Generic[K, V]):
@@ -49,10 +56,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     ``key_deserializer`` and ``value_deserializer`` turn bytes into your own types. They aren't called for nulls.
 
-    With ``group``, the members of the group share the partitions, and reading resumes where the group left off. Records
-    that the loop has finished are committed every ``auto_commit_interval_ms``, when a partition moves to another
-    member, and on close. ``on_assigned``, ``on_revoked`` and ``on_lost`` are called as partitions come and go, and may
-    await anything. With ``group_instance_id``, a restart within ``session_timeout_ms`` keeps the partitions.
+    With ``group``, the members of the group share the partitions, and reading resumes where the group left off. A
+    record is handled when you come back for the next one, or call `commit`. Handled records are committed every
+    ``auto_commit_interval_ms``, when a partition moves to another member, and on close. ``on_assigned``, ``on_revoked``
+    and ``on_lost`` are called as partitions come and go, and may await anything. With ``group_instance_id``, a restart
+    within ``session_timeout_ms`` keeps the partitions.
     """
 
     def __init__(
@@ -105,13 +113,15 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._cluster = Cluster(**self._connecting)
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
-        self._listeners = Listeners(on_assigned, on_revoked, on_lost)
+        self._listeners = Listeners(on_assigned, on_revoked, on_lost, rebalance_timeout_ms / 1000)
         self._auto_commit_interval_ms = auto_commit_interval_ms if enable_auto_commit else None
         self._heartbeat_interval_ms = heartbeat_interval_ms
         self._rebalance_timeout_ms = rebalance_timeout_ms
         self._reader: Reader | None = None
         self._group: Group | None = None
         self._member: Member | None = None
+        self._watching: asyncio.Task[None] | None = None
+        self._closing = asyncio.Lock()
         if group is not None:
             if not topics:
                 raise ValueError("a consumer in a group needs at least one topic")
@@ -132,15 +142,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         try:
             await self._cluster.start()
             fetcher = Fetcher(self._cluster, self._reset_to, self._unreachable_timeout_s)
-            self._reader = Reader(self._cluster, fetcher, EARLIEST if self._reset_to is None else self._reset_to)
-            topics = await self._find_topics()
+            self._reader = reader = Reader(
+                self._cluster, fetcher, EARLIEST if self._reset_to is None else self._reset_to
+            )
+            await self._subscribe(self._topics)
+            self._watching = watched(reader.topics.run(), "consumer", fetcher.end)
             if self._member is None:
-                await self.assign(TopicPartition(each.name, n) for each in topics for n in range(len(each.leaders)))
+                reader.follow(self._topics)
+                await reader.located(list(fetcher.positions.values()))
                 return
             self._group = Group(
                 self._cluster,
                 self._member,
-                self._reader,
+                reader,
                 self._listeners,
                 rebalance_timeout_ms=self._rebalance_timeout_ms,
                 heartbeat_interval_ms=self._heartbeat_interval_ms,
@@ -153,16 +167,44 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             raise
 
     @bounded
-    async def _find_topics(self) -> list[Topic]:
-        await self._cluster.refresh(self._topics, create=True)
-        return [await self._cluster.topic(name, create=True) for name in self._topics]
+    async def _subscribe(self, names: Iterable[str]) -> dict[str, Topic]:
+        """Find topics. Only the first subscription to a name creates one, so that a deleted topic stays deleted."""
+        reader, is_new = self._running(), {}
+        for name in names:
+            is_new[name] = not reader.has_seen(name)
+        for create in set(is_new.values()):
+            await self._cluster.refresh([name for name in is_new if is_new[name] == create], create=create)
+        topics = {name: await self._cluster.topic(name, create=create) for name, create in is_new.items()}
+        reader.subscribe(topics.values())
+        return topics
 
     async def close(self) -> None:
-        """Commit what has been handled, leave the group, and disconnect.
+        """Commit what has been handled, call ``on_revoked``, leave the group, and disconnect.
 
-        If this runs in a ``finally`` block during an exception, the last record doesn't count as handled.
+        The record in progress isn't committed, so the group gets it again. If you have handled it, call `commit` first.
         """
-        await self.__aexit__(*sys.exc_info())
+        if self._cluster.is_inherited:
+            return
+        self._listeners.refuse_inside()
+        self._cluster.check_caller()
+        async with self._closing:
+            if self._reader is not None:
+                self._reader.fetcher.end(Closed("the consumer is closed"))
+            try:
+                if self._group is not None:
+                    await self._group.leave()
+            finally:
+                self._group = None
+                await self._disconnect()
+
+    async def _disconnect(self) -> None:
+        if self._watching is not None:
+            self._watching.cancel()
+        try:
+            if self._reader is not None:
+                await self._reader.fetcher.stop(Closed("the consumer is closed"))
+        finally:
+            await self._cluster.close()
 
     stop = close
 
@@ -174,15 +216,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if error is None and self._reader is not None:
-            self._reader.close()
-        group, self._group = self._group, None
-        try:
-            if group is not None:
-                await group.leave()
-        finally:
-            if self._reader is not None:
-                await self._reader.fetcher.stop(Closed("the consumer is closed"))
-            await self._cluster.close()
+            self._reader.progress.finish_loop()
+            if self._group is not None and self._auto_commit_interval_ms is not None:
+                self._warn_of_unfinished(self._reader)
+        await self.close()
+
+    def _warn_of_unfinished(self, reader: Reader) -> None:
+        """The block ended well, but it may have caught an exception in the middle of a record."""
+        for position in reader.fetcher.positions.values():
+            if position.is_in_progress and position.committable != position.next_offset:
+                log.warning(
+                    "group %s will get %s from offset %s again: call commit() before closing if that was handled",
+                    *(self._group_id, position, position.committable),
+                )
 
     @bounded
     async def assign(self, partitions: Iterable[TopicPartition]) -> None:
@@ -191,29 +237,42 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         if self._member is not None:
             raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
         wanted, positions = {TopicPartition(*each) for each in partitions}, reader.fetcher.positions
+        new = wanted - positions.keys()
+        topics = await self._subscribe({where.topic for where in new})
+        for where in new:
+            if not 0 <= where.partition < (count := len(topics[where.topic].leaders)):
+                message = f"{where.topic} has {count} partitions, numbered from 0"
+                raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
+        reader.topics.follow(())
         reader.drop(positions.keys() - wanted)
-        await reader.begin(dict.fromkeys(wanted - positions.keys()))
+        ids = {name: topic.topic_id for name, topic in topics.items()}
+        await reader.located(reader.add(dict.fromkeys(sorted(new - positions.keys())), ids))
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer reads."""
         return set(self._running().fetcher.positions)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
-        return self._each_presented(self._running().each())
+        return self._watched(self._each_presented(self._reading().each()))
 
     def read(self, *, until: str) -> AsyncIterator[Record[K, V]]:
         """Read up to the current end of each partition, then stop. ``until`` must be ``"end"``."""
-        return self._each_presented(self._until(until))
+        return self._watched(self._each_presented(self._until(until)))
 
     async def _until(self, until: str) -> AsyncIterator[Record]:
         if until != "end":
             raise ValueError(f'until must be "end", not {until!r}')
-        reader = self._running()
-        ends = await self.end_offsets(self.assignment() - self.paused())
-        async for record in reader.each_before(ends):
+        async for record in self._reading().each_until_end():
             yield record
 
-    async def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
+    def _watched(self, iterator: T, holder: Holder | None = None) -> T:
+        return iterator if self._reader is None else self._reader.progress.watch(iterator, holder or current_holder())
+
+    def _give_back(self, holder: Holder) -> None:
+        if self._reader is not None:
+            self._reader.progress.give_back(holder)
+
+    def batches(self, max_records: int | None = None) -> AsyncIterator[list[Record[K, V]]]:
         """Read records in batches, each from one partition. This is the fastest way to read.
 
         >>> async with Consumer("localhost:9092", "greetings") as consumer:
@@ -224,15 +283,18 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """
         if max_records is not None:
             check_positive(max_records=max_records)
+        return self._watched(self._batches(max_records))
+
+    async def _batches(self, max_records: int | None) -> AsyncIterator[list[Record[K, V]]]:
         while True:
-            position = await self._running().poll()
+            position = await self._reading().poll()
             if position is not None and (records := position.hand_out(max_records)):
                 yield self._presented(records)
 
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
-            position = await self._running().poll()
+            position = await self._reading().poll()
             if position is not None and (records := position.hand_out(1)):
                 return self._presented(records)[0]
 
@@ -242,7 +304,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """The next records of one partition. Empty if none arrive within ``timeout_ms``."""
         if max_records is not None:
             check_positive(max_records=max_records)
-        reader = self._running()
+        reader = self._reading()
         deadline = asyncio.get_running_loop().time() + timeout_ms / 1000
         while await reader.has_records_by(deadline):
             position = await reader.poll()
@@ -254,17 +316,23 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """Deserialize records. One that fails is put back, and raises its error once it is first in line."""
         if self._is_plain:
             return records
+        position = self._position(TopicPartition(records[0].topic, records[0].partition))
         presented: list[Record[K, V]] = []
-        for record in records:
-            try:
-                presented.append(self._deserialized(record))
-            except Unreadable:
-                self._position(TopicPartition(record.topic, record.partition)).take_back(len(records) - len(presented))
-                if not presented:
-                    raise
-                break
-        if self._tracer is not None:
-            self._tracer.receive(presented, self._group_id)
+        try:
+            for record in records:
+                try:
+                    presented.append(self._deserialized(record))
+                except Unreadable:
+                    if not presented:
+                        raise
+                    break
+            if self._tracer is not None:
+                self._tracer.receive(presented, self._group_id)
+        except BaseException:
+            presented = []
+            raise
+        finally:
+            position.take_back(len(records) - len(presented))
         return presented
 
     def _deserialized(self, record: Record[Any, Any]) -> Record[K, V]:
@@ -310,7 +378,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             raise ValueError(
                 f"order must be one of {', '.join(ORDERS)}; concurrency must be at least 1, retries at least 0"
             )
-        reader = self._running()
+        reader = self._reading()
 
         async def handle_one(record: Record) -> None:
             with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
@@ -320,15 +388,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             dead_letters = None
             if dead_letter is not None:
                 dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
-            records = self._running().each() if until is None else self._until(until)
+            records = reader.each() if until is None else self._until(until)
             processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
             await processor.run(records, concurrency)
 
     def seek(self, where: TopicPartition, offset: int) -> None:
         """Move to this offset in one partition."""
-        if not isinstance(offset, int) or offset < 0:
-            raise ValueError(f"an offset must be a non-negative integer, not {offset!r}")
-        self._running().fetcher.move(self._position(where), offset)
+        _check_offset(offset)
+        self._running().fetcher.seek(self._position(where), offset)
 
     @bounded
     async def seek_to(self, moment: Moment, *partitions: TopicPartition) -> None:
@@ -339,12 +406,13 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(consumer.position(TopicPartition("greetings", 0)))
         1
         """
-        fetcher = self._running().fetcher
-        positions = [self._position(where) for where in partitions or fetcher.positions]
-        timestamp = timestamp_of(moment)
+        reader, timestamp = self._running(), timestamp_of(moment)
+        positions = [self._position(where) for where in partitions or reader.fetcher.positions]
+        await self._cluster.refresh({position.where.topic for position in positions})
+        ids = reader.topic_ids(position.where for position in positions)
         found = await find_offsets(self._cluster, {position.where: timestamp for position in positions})
-        for position in positions:
-            fetcher.move(position, found[position.where])
+        for position in filter(reader.fetcher.has, positions):
+            reader.fetcher.seek(position, found[position.where], ids[position.where.topic])
 
     async def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """The same as ``seek_to("earliest")``."""
@@ -373,7 +441,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     @bounded
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit these offsets, or everything that the loop has received, including the last record.
+        """Commit these offsets, or everything that is handled. That includes the last record that this task has got.
 
         Raises BrokerError if the group has given a partition to another member in the meantime.
 
@@ -384,17 +452,15 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         ...     print(await admin.group_offsets("readers"))
         {TopicPartition(topic='greetings', partition=0): 1}
         """
-        positions = self._running().fetcher.positions
+        reader = self._running()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
         if offsets is None:
-            offsets = {where: each.committable for where, each in positions.items() if each.committable is not None}
-        if lost := offsets.keys() - positions.keys():
-            raise BrokerError(
-                ErrorCode.ILLEGAL_GENERATION, f"committing for {min(lost)}", "another member reads it now"
-            )
-        if offsets:
-            await self._group.commit(offsets)
+            reader.progress.finish()
+        else:
+            for offset in offsets.values():
+                _check_offset(offset)
+        await self._group.committer.commit(offsets)
 
     def position(self, where: TopicPartition) -> int | None:
         """The offset of the next record. None while it is being looked up."""
@@ -403,7 +469,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def lag(self) -> dict[TopicPartition, int]:
         """How far each partition's position is behind its end, in offsets."""
         positions = self._running().fetcher.positions
-        ends = await self.end_offsets(positions)
+        ends = await self.end_offsets(where for where, position in positions.items() if not position.is_gone)
         return {
             where: max(ends[where] - position.next_offset, 0)
             for where, position in positions.items()
@@ -433,6 +499,16 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     def _running(self) -> Reader:
         if self._reader is None:
             raise Closed("the consumer isn't started: use `async with`, or await start()")
-        if self._reader.fetcher.failure is not None:
+        is_leaving = self._closing.locked() and self._group is not None  # on_revoked may commit even after a failure
+        if self._reader.fetcher.failure is not None and not is_leaving:
             raise self._reader.fetcher.failure
         return self._reader
+
+    def _reading(self) -> Reader:
+        self._listeners.refuse_inside()
+        return self._running()
+
+
+def _check_offset(offset: object) -> None:
+    if not isinstance(offset, int) or not 0 <= offset < 1 << 63:
+        raise ValueError(f"an offset must be a non-negative integer, not {offset!r}")

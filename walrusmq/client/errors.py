@@ -97,6 +97,8 @@ class Unreadable(ClientError):
         self.offset = offset
 
 
+FORKED = "the client was started before the process forked: create a new one in each process"
+
 _HINTS = {
     ErrorCode.LEADER_NOT_AVAILABLE: "the node that leads it is down or still starting",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "create it with Admin.create_topic",

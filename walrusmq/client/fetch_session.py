@@ -6,12 +6,10 @@ thousands.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 
-from walrusmq.client.errors import BrokerError
-from walrusmq.client.metadata import Metadata, TopicPartition
+from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.positions import PARTITION_BYTES, Position
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import (
     FetchPartition,
     FetchRequest,
@@ -32,50 +30,52 @@ FULL = 0
 MAX_EPOCH = 2**31 - 1
 """The epoch wraps to 1 after this."""
 NOT_SENT = -1
+LAST_VERSION_WITH_NAMES = 12
+"""Later versions of Fetch identify topics by id."""
 
-Answer = tuple[Position, PartitionData]
-
-SESSION_LOST = frozenset(
-    {
-        ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
-        ErrorCode.INVALID_FETCH_SESSION_EPOCH,
-        ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
-    }
-)
+Key = tuple[str, bytes, int]
+"""A topic's name and id, and a partition."""
 
 
 class FetchSession:
     """The partitions that are read from one node."""
 
-    def __init__(self, metadata: Metadata) -> None:
+    def __init__(self) -> None:
         self.is_asking = False
         """Whether a request is in flight."""
-        self.has_answered = False
+        self.members: dict[Position, int] = {}
+        """The partitions to fetch, with the offset last sent to the node."""
+        self._by_key: dict[Key, Position] = {}
+        self._ids: dict[str, bytes] = {}
+        self._names: dict[bytes, str] = {}
+        """The topics that the session has named. The client's metadata may have forgotten a deleted one by now."""
         self._left_out: set[Position] = set()
         """Partitions that aren't fetched for now, because enough of their records are buffered."""
-        self._metadata = metadata
-        self._members: dict[Position, tuple[int, bytes]] = {}
-        """The partitions to fetch, with the offset and topic id last sent to the node."""
         self._changed: dict[Position, None] = {}
-        self._forgotten: dict[tuple[str, bytes, int], None] = {}
+        self._sent: list[Position] = []
+        self._forgotten: dict[Key, None] = {}
         self._id = NO_SESSION
         self._epoch = FULL
+        self._is_stale = False
+        """Whether the next request must begin a new session, because a topic's id has changed or is missing."""
 
-    def __bool__(self) -> bool:
-        return bool(self._members)
+    @property
+    def needs_names(self) -> bool:
+        """Whether the session has a topic without an id."""
+        return NO_TOPIC_ID in self._names
 
     def add(self, position: Position) -> None:
-        """Add a partition to the session, or update its offset."""
-        name, partition = position.where
-        topic_id = self._metadata.topics[name].topic_id
-        offset, told_id = self._members.setdefault(position, (NOT_SENT, topic_id))
-        if told_id != topic_id:
-            self.remove(position)  # another topic has this name now
-            self._members[position] = NOT_SENT, topic_id
-        if offset != position.fetched:
+        """Add a partition to the session, or update its offset. Its topic id must not change until it is removed."""
+        if position not in self.members:
+            name, topic_id, _ = key = _key(position)
+            self.members[position], self._by_key[key] = NOT_SENT, position
+            self._forgotten.pop(key, None)
+            self._left_out.discard(position)
+            self._is_stale |= self._ids.setdefault(name, topic_id) != topic_id
+            self._is_stale |= topic_id == NO_TOPIC_ID and not self.needs_names
+            self._names[topic_id] = name
+        if self.members[position] != position.fetched:
             self._changed[position] = None
-        self._forgotten.pop((name, topic_id, partition), None)
-        self._left_out.discard(position)
 
     def leave_out(self, position: Position) -> None:
         """Don't read a partition until more of its records have been handled."""
@@ -85,34 +85,33 @@ class FetchSession:
     def remove(self, position: Position) -> None:
         """Stop fetching a partition."""
         self._left_out.discard(position)
-        told = self._members.pop(position, None)
-        if told is not None:
+        if self.members.pop(position, None) is not None:
             self._changed.pop(position, None)
-            name, partition = position.where
-            self._forgotten[name, told[1], partition] = None
-
-    def reset(self) -> None:
-        """Begin a new session, as the node has none or has forgotten it."""
-        self._id, self._epoch = NO_SESSION, FULL
+            if self._by_key.get(key := _key(position)) is position:
+                del self._by_key[key]
+                self._forgotten[key] = None
 
     def request(self) -> FetchRequest:
         """The next request: everything for a new session, else what has changed."""
-        topics: dict[str, FetchTopic] = {}
-        for position in self._members if self._epoch == FULL else self._changed:
+        if self._is_stale or self._epoch == FULL:
+            self._epoch, self._is_stale = FULL, False  # the node closes the session whose id comes with this epoch
+            self._ids = {position.where.topic: position.topic_id for position in self.members}
+            self._names = {position.topic_id: position.where.topic for position in self.members}
+            self._changed, self._forgotten = dict.fromkeys(self.members), {}
+        topics: dict[tuple[str, bytes], FetchTopic] = {}
+        for position in self._changed:
             assert position.fetched is not None
-            name, partition = position.where
-            topic_id = self._members[position][1]
-            self._members[position] = position.fetched, topic_id
+            name, topic_id, partition = _key(position)
+            self.members[position] = position.fetched
             wanted = FetchPartition(
                 partition=partition, fetch_offset=position.fetched, partition_max_bytes=PARTITION_BYTES
             )
-            topics.setdefault(name, FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
+            topics.setdefault((name, topic_id), FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
         forgotten = [
             ForgottenTopic(topic=name, topic_id=topic_id, partitions=[partition])
-            for name, topic_id, partition in (self._forgotten if self._epoch != FULL else ())
+            for name, topic_id, partition in self._forgotten
         ]
-        self._changed.clear()
-        self._forgotten.clear()
+        self._sent, self._changed, self._forgotten = list(self._changed), {}, {}
         return FetchRequest(
             max_wait_ms=BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS,
             min_bytes=1,
@@ -123,18 +122,24 @@ class FetchSession:
             forgotten_topics_data=forgotten,
         )
 
-    def take(self, response: FetchResponse, positions: Mapping[TopicPartition, Position]) -> Iterator[Answer]:
-        """The results for partitions that are still fetched from this node, at the same offset."""
+    def take(self, response: FetchResponse) -> Iterator[tuple[Position, PartitionData | None]]:
+        """The results for partitions that are still fetched at the same offset. None means: no news, and no error."""
+        results: dict[Position | None, PartitionData | None] = dict.fromkeys(self._sent)
         if response.error_code:
-            self.reset()
-            if response.error_code not in SESSION_LOST:
-                raise BrokerError(response.error_code, "fetching")
-            return
-        self._id = response.session_id
-        self._epoch = FULL if self._id == NO_SESSION else self._epoch % MAX_EPOCH + 1
+            self._id, self._epoch = NO_SESSION, FULL
+            results = dict.fromkeys(self.members, PartitionData(error_code=response.error_code))
+        else:
+            self._id = response.session_id
+            self._epoch = FULL if self._id == NO_SESSION else self._epoch % MAX_EPOCH + 1
         for topic in response.responses:
-            name = topic.topic or self._metadata.name(topic.topic_id)
-            for answer in topic.partitions:
-                position = positions.get(TopicPartition(name or "", answer.partition_index))
-                if position is not None and self._members.get(position, (NOT_SENT, b""))[0] == position.fetched:
-                    yield position, answer
+            name = topic.topic or self._names.get(topic.topic_id, "")
+            topic_id = self._ids.get(name, NO_TOPIC_ID) if topic.topic else topic.topic_id
+            for data in topic.partitions:
+                results[self._by_key.get((name, topic_id, data.partition_index))] = data
+        for position, result in results.items():
+            if position is not None and self.members.get(position, NOT_SENT) == position.fetched:
+                yield position, result
+
+
+def _key(position: Position) -> Key:
+    return position.where.topic, position.topic_id, position.where.partition

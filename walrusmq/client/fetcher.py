@@ -5,27 +5,34 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
+from collections.abc import Iterable
 from functools import partial
 
 from walrusmq.client.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError
-from walrusmq.client.fetch_session import MAX_WAIT_MS, FetchSession
-from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets import find_some_offsets
+from walrusmq.client.fetch_session import LAST_VERSION_WITH_NAMES, MAX_WAIT_MS, FetchSession
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.offsets import EARLIEST, find_some_offsets
+from walrusmq.client.outages import Outages
 from walrusmq.client.positions import Position
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
 
 LEADERS = -1
 OFFSETS = -2
-"""Job keys. A job that connects to a node uses the node's id."""
+"""Job keys. The job that asks a node for offsets has OFFSETS minus its id, and the one that connects to it, its id."""
+FETCH = 1
 FETCHING = "fetch"
 """Fetches wait at the broker, so they use a separate connection to each leader."""
 MAX_BUFFERED_BYTES = 64 << 20
 """Fetching pauses while this much is unread."""
 BEFORE_ASKING_S = 0.02
 """The delay before looking up leaders. The node that refused may not know the new one yet."""
+QUICK_RETRIES_S = 0.5
+BACKOFF_S = 0.2
+"""A partition that has failed for QUICK_RETRIES_S, longer than a change of leader takes, is retried this often."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -39,26 +46,32 @@ class Fetcher:
         """Positions with buffered records, and their sizes. They are read in turn."""
         self.failure: BaseException | None = None
         """The error that stopped the fetcher."""
+        self.outages = Outages(unreachable_timeout_s, self.end)
+        self.topics_changed = asyncio.Event()
+        """Set when a partition turns out to be gone, or its topic to be a new one."""
         self._cluster = cluster
         self._reset_to = reset_to
-        self._unreachable_timeout_s = unreachable_timeout_s
         self._loop = asyncio.get_running_loop()
-        self._outages: dict[str, tuple[asyncio.TimerHandle, ClientError]] = {}
         self._buffered_bytes = 0
         """The sum over all readable positions, kept up to date so that a turn needn't visit them."""
         self._sessions: dict[int, FetchSession] = {}
         self._session_of: dict[Position, FetchSession] = {}
         self._changed: dict[Position, None] = {}
-        self._jobs = BackgroundJobs("consumer", self._soon, self.end, partial(self.note_outage, FETCHING))
+        """Positions that the next turn places. Those that wait for a lookup stay here."""
+        self._backing_off: set[Position] = set()
+        self._jobs = BackgroundJobs("consumer", self._soon, self.end)
         self._next_turn: asyncio.Handle | None = None
         self._safe_turn = guarded(self._turn, "consumer", self.end)
         self._change = asyncio.Event()
 
-    def add(self, where: TopicPartition, offset: int) -> Position:
-        """Start fetching a partition at this offset."""
-        position = self.positions[where] = Position(where)
-        self.move(position, offset)
-        return position
+    def add(self, position: Position) -> None:
+        """Start fetching a partition."""
+        self.positions[position.where] = position
+        self.look_at(position)
+
+    def has(self, position: Position) -> bool:
+        """Whether a position is still being fetched. One that was removed never comes back."""
+        return self.positions.get(position.where) is position
 
     def hold(self, position: Position, who: str) -> None:
         """Pause a partition."""
@@ -72,13 +85,14 @@ class Fetcher:
 
     def remove(self, where: TopicPartition) -> None:
         """Stop fetching a partition."""
-        position = self.positions.pop(where)
-        position.move(None)
-        self.look_at(position)
+        self.seek(self.positions.pop(where), None)
 
-    def move(self, position: Position, offset: int | None) -> None:
-        """Seek to an offset. With None, ``auto_offset_reset`` decides."""
-        position.move(offset)
+    def seek(self, position: Position, offset: int | None, topic_id: bytes = NO_TOPIC_ID) -> None:
+        """Move to an offset, which may belong to a new topic of that name."""
+        if topic_id not in (NO_TOPIC_ID, position.topic_id):
+            self._switch_topic(position, topic_id)
+        position.seek(offset)
+        self.outages.end(position)
         self.look_at(position)
 
     def look_at(self, position: Position) -> None:
@@ -99,13 +113,12 @@ class Fetcher:
 
     def end(self, why: BaseException) -> None:
         """Stop fetching. Waiters get the error."""
+        self.outages.clear()
         if self.failure is not None:
             return
         self.failure = why
         if self._next_turn is not None:
             self._next_turn.cancel()
-        for timer, _ in self._outages.values():
-            timer.cancel()
         self._jobs.cancel()
         self.notify()
 
@@ -128,85 +141,172 @@ class Fetcher:
         self._next_turn = None
         changed, self._changed = self._changed, {}
         for position in changed:
-            if not self._place(position):
-                self._changed[position] = None
+            self._place(position)
         if self._buffered_bytes < MAX_BUFFERED_BYTES:
             for node_id, session in self._sessions.items():
-                if session and not session.is_asking:
+                if session.members and not session.is_asking:
                     self._ask(node_id, session)
-        if not self._changed and all(session.has_answered for session in self._sessions.values() if session):
-            self.note_outage(FETCHING, None)
+        else:
+            self.outages.clear()  # no request could show that they are over
         self.notify()
 
-    def note_outage(self, what: str, problem: ClientError | None) -> None:
-        """Record a failure, or a recovery (None). A long outage is fatal."""
-        if problem is None:
-            if what in self._outages:
-                self._outages.pop(what)[0].cancel()
-        elif what in self._outages:
-            self._outages[what] = self._outages[what][0], problem
-        elif self._unreachable_timeout_s is not None and self.failure is None:
-            timer = self._loop.call_later(self._unreachable_timeout_s, lambda: self.end(self._outages[what][1]))
-            self._outages[what] = timer, problem
-
-    def _place(self, position: Position) -> bool:
-        """Add a position to its leader's session, or leave it out. Returns False if a lookup is needed first."""
-        session = None
-        is_known = True
-        if self.positions.get(position.where) is position and position.error is None:
-            if position.fetched is None:
-                self._jobs.run(OFFSETS, self._find_offsets)
-                is_known = False
-            elif (leader := self._cluster.metadata.leader(*position.where)) is None:
-                self._jobs.run(LEADERS, self._find_leaders)
-                is_known = False
-            else:
-                self._check_topic(position)
-                session = self._sessions.get(leader)
-                if session is None:
-                    session = self._sessions[leader] = FetchSession(self._cluster.metadata)
-        old = self._session_of.pop(position, None)
-        if old is not None and old is not session:
-            old.remove(position)
-        if session is not None:
-            self._session_of[position] = session
-            if position.wants_more:
-                session.add(position)
-            elif position.holds:
+    def _place(self, position: Position) -> None:
+        """Add a position to its leader's session, or leave it out."""
+        session = self._session_for(position)
+        if self._session_of.get(position) is not session:
+            self._leave_session(position)
+        if session is None:
+            return
+        self._session_of[position] = session
+        if position.wants_more:
+            session.add(position)
+        else:
+            self.outages.end(position)
+            if position.holds:
                 session.remove(position)
             else:
                 session.leave_out(position)
-        return is_known
 
-    def _check_topic(self, position: Position) -> None:
-        """Read a recreated topic from the start. The old topic's offsets would skip its first records."""
-        topic_id = self._cluster.metadata.topics[position.where.topic].topic_id
-        if position.topic_id is not None and position.topic_id != topic_id:
-            log.warning("%s was deleted and recreated: reading it from the start", position.where.topic)
-            self.move(position, 0)
-        position.topic_id = topic_id
+    def _leave_session(self, position: Position) -> None:
+        if (session := self._session_of.pop(position, None)) is not None:
+            session.remove(position)
 
-    async def _find_offsets(self) -> None:
-        wanted = {where: self._reset_to for where, position in self.positions.items() if position.fetched is None}
-        found, problem = await find_some_offsets(self._cluster, {k: v for k, v in wanted.items() if v is not None})
-        for where, offset in found.items():
-            position = self.positions.get(where)
-            if position is not None and position.fetched is None:
-                self.move(position, offset)
-        if problem is not None:
-            raise problem
+    def _session_for(self, position: Position) -> FetchSession | None:
+        """The session of a position's leader. None if it can't be fetched now; this starts the lookup that it needs."""
+        if not self.has(position) or position.error is not None or not self._follow_topic(position):
+            self.outages.end(position)
+            return None
+        if position in self._backing_off:
+            return None
+        leader = self._leader(position)
+        if leader is not None and position.fetched is not None:
+            position.is_gone = False
+            return self._sessions.get(leader) or self._sessions.setdefault(leader, FetchSession())
+        self._changed[position] = None
+        if leader is None:
+            self._jobs.run(LEADERS, self._find_leaders)
+        else:
+            self._jobs.run(OFFSETS - leader, partial(self._find_offsets, leader))
+        return None
+
+    def _leader(self, position: Position) -> int | None:
+        """A position's leader, unless the metadata describes the deleted topic: a node that lags may still list it."""
+        topic = self._cluster.metadata.topics.get(position.where.topic)
+        if topic is None or topic.topic_id == position.old_topic_id != NO_TOPIC_ID:
+            return None
+        return self._cluster.metadata.leader(*position.where)
+
+    def is_outdated(self, position: Position) -> bool:
+        """Whether the metadata shows that a position's topic was deleted and created again."""
+        topic = self._cluster.metadata.topics.get(position.where.topic)
+        ids = position.topic_id, position.old_topic_id, NO_TOPIC_ID
+        return topic is not None and position.topic_id != NO_TOPIC_ID and topic.topic_id not in ids
+
+    def _follow_topic(self, position: Position) -> bool:
+        """Go to the start of a topic that was created again. False while records of the old one are being handled."""
+        topic = self._cluster.metadata.topics.get(position.where.topic)
+        if topic is None or topic.topic_id == position.topic_id:
+            return True
+        if position.topic_id == NO_TOPIC_ID:  # the topic has only now been found, or been given an id
+            self._leave_session(position)
+            position.topic_id = topic.topic_id
+        elif self.is_outdated(position):
+            if not position.is_drained:
+                return False
+            log.warning("topic %s was deleted and created again: reading %s from the start", topic.name, position)
+            self._switch_topic(position, topic.topic_id)
+        return True
+
+    def _switch_topic(self, position: Position, topic_id: bytes) -> None:
+        self._leave_session(position)
+        position.old_topic_id, position.topic_id = position.topic_id, topic_id
+        position.reset(EARLIEST)
+        self.topics_changed.set()
+
+    async def _find_offsets(self, leader: int) -> None:
+        wanted = {
+            position: (position.topic_id, position.start_at)
+            for position in self._changed
+            if position.fetched is None and self.has(position) and self._leader(position) == leader
+        }
+        try:
+            found, problem = await find_some_offsets(self._cluster, {each.where: each.start_at for each in wanted})
+        except BrokerError as error:
+            found, problem = {}, error
+        for position, asked in wanted.items():
+            if position.fetched is None and (position.topic_id, position.start_at) == asked and self.has(position):
+                if position.where in found:
+                    self.seek(position, found[position.where])
+                elif problem is not None:
+                    self._fail([position], problem)
 
     async def _find_leaders(self) -> None:
-        await asyncio.sleep(BEFORE_ASKING_S)
-        metadata = self._cluster.metadata
-        wanted = {where.topic for where in self.positions if metadata.leader(*where) is None}
-        codes = await self._cluster.refresh(wanted)
-        for topic, code in codes.items():
-            if topic in wanted:
-                raise BrokerError(code, f"topic {topic}")
-        for where in self.positions:
-            if metadata.leader(*where) is None:
-                raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(where))
+        await asyncio.sleep(0 if is_frozen(self._loop) else BEFORE_ASKING_S)
+        wanted = [position for position in self._changed if self.has(position) and self._leader(position) is None]
+        try:
+            codes = await self._cluster.refresh({position.where.topic for position in wanted})
+        except ClientError as error:
+            self._fail([position for position in wanted if self.has(position)], error)
+            raise
+        gone = []
+        for position in wanted:
+            if self._leader(position) is not None or not self.has(position):
+                continue
+            name, partition = position.where
+            topic = self._cluster.metadata.topics.get(name)
+            code = codes.get(name, ErrorCode.LEADER_NOT_AVAILABLE)
+            if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION or (topic is not None and partition >= len(topic.leaders)):
+                gone.append(position)
+            else:
+                position.is_gone = False
+                self._fail([position], BrokerError(code, f"reading {position}"))
+        if gone:
+            self._wait_for_return(gone)
+
+    def _wait_for_return(self, gone: list[Position]) -> None:
+        """Keep looking for deleted partitions. That is an outage only if nothing else is left to read."""
+        if new := [position for position in gone if not position.is_gone]:
+            topics = ", ".join(sorted({position.where.topic for position in new}))
+            log.warning("%d partitions of %s were deleted: reading goes on if they are created again", len(new), topics)
+            self.topics_changed.set()
+        for position in gone:
+            position.is_gone = True
+            self._back_off(position)
+        is_all = all(position.is_gone for position in self.positions.values())
+        for position in gone:
+            if is_all and position.is_awaited:
+                problem = BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"reading {position}", "it was deleted")
+                self.outages.note(position, problem)
+            else:
+                self.outages.end(position)
+
+    def _fail(self, positions: Iterable[Position], problem: ClientError) -> None:
+        """Retry these positions, or let the reader raise the error, whichever Kafka's Java client does."""
+        for position in positions:
+            if not _is_retriable(problem):
+                position.error = problem
+            elif is_frozen(self._loop) and position in self.outages:
+                position.error = cannot_wait(problem)
+            elif not position.is_awaited:
+                self.outages.end(position)
+                self._back_off(position)
+            elif self.outages.note(position, problem) > QUICK_RETRIES_S:
+                self._back_off(position)
+            self.look_at(position)
+
+    def _back_off(self, position: Position) -> None:
+        if is_frozen(self._loop):
+            position.error = cannot_wait(f"{position} can't be read at the moment")
+            self.look_at(position)
+            return
+        if not self._backing_off:
+            self._loop.call_later(BACKOFF_S, self._retry)
+        self._backing_off.add(position)
+
+    def _retry(self) -> None:
+        self._changed.update(dict.fromkeys(self._backing_off))
+        self._backing_off.clear()
+        self._soon()
 
     def _ask(self, node_id: int, session: FetchSession) -> None:
         connection = self._cluster.open_connection(node_id, FETCHING)
@@ -214,25 +314,24 @@ class Fetcher:
             self._jobs.run(node_id, lambda: self._connect(node_id))
             return
         session.is_asking = True
-        answer = connection.send(session.request(), MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s)
+        request = session.request()
+        version = min(connection.version(FETCH), LAST_VERSION_WITH_NAMES) if session.needs_names else None
+        answer = connection.send(request, MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s, version=version)
         settle = guarded(lambda: self._answered(node_id, session, answer), "consumer", self.end)
         answer.add_done_callback(lambda _: settle())
 
     async def _connect(self, node_id: int) -> None:
         try:
             await self._cluster.connection(node_id, FETCHING)
-        except ClientError:
-            self._give_up(node_id)
+        except ClientError as error:
+            self._give_up(node_id, error)
             raise
 
-    def _give_up(self, node_id: int) -> None:
+    def _give_up(self, node_id: int, why: ClientError) -> None:
         """Look for new leaders for the partitions of an unreachable node."""
         self._cluster.metadata.forget_node(node_id)
         session = self._sessions.pop(node_id, None)
-        for position, its_session in self._session_of.items():
-            if its_session is session:
-                self._changed[position] = None
-        self._soon()
+        self._fail([position for position, its in self._session_of.items() if its is session], why)
 
     def _answered(self, node_id: int, session: FetchSession, answer: asyncio.Future[FetchResponse]) -> None:
         if self.failure is not None:
@@ -241,29 +340,39 @@ class Fetcher:
         error = answer.exception()
         if isinstance(error, ConnectError):
             log.warning("the consumer has to wait: %s", error)
-            self.note_outage(FETCHING, error)
-            self._give_up(node_id)
+            self._give_up(node_id, error)
             return
-        session.has_answered = True
         response = answer.result()
-        for position, data in session.take(response, self.positions):
-            self._take(position, data, response)
+        for position, data in session.take(response):
+            if data is not None and data.error_code:
+                self._refused(position, data, response)
+                continue
+            self.outages.end(position)
+            if data is not None and data.records:
+                position.take(data.records)
+                self.look_at(position)
         self._soon()
 
-    def _take(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
-        """Buffer a partition's records, or handle its error."""
+    def _refused(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
         metadata, where = self._cluster.metadata, position.where
-        if not data.error_code:
-            position.end = data.high_watermark
-            if data.records:
-                position.take(data.records)
-        elif data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
-            log.warning("%s has no offset %s: falling back to auto_offset_reset", where, position.fetched)
-            position.move(None)
-        else:
-            error = BrokerError(data.error_code, f"reading {where} at offset {position.fetched}")
-            if not error.is_retriable:
-                position.error = error
-            elif not metadata.follow(*where, data.current_leader, response.node_endpoints):
-                metadata.lose_leader(*where)
-        self.look_at(position)
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and self._reset_to is not None:
+            self.outages.end(position)
+            if position.is_drained:
+                log.warning("%s has no offset %s: falling back to auto_offset_reset", where, position.fetched)
+                position.reset(self._reset_to)
+            else:  # moving on now would commit records that are still in progress
+                self._back_off(position)
+            self.look_at(position)
+            return
+        if not metadata.follow(*where, data.current_leader, response.node_endpoints):
+            metadata.lose_leader(*where)
+        problem = BrokerError(data.error_code, f"reading {where} at offset {position.fetched}")
+        problem.is_retriable |= bool(response.error_code)  # a new session mends any error of the whole request
+        self._leave_session(position)
+        self._fail([position], problem)
+
+
+def _is_retriable(problem: ClientError) -> bool:
+    """A consumer's rules differ from a producer's: a damaged log stays damaged, and reading twice does no harm."""
+    code = problem.code if isinstance(problem, BrokerError) else None
+    return code != ErrorCode.CORRUPT_MESSAGE and (problem.is_retriable or code == ErrorCode.UNKNOWN_SERVER_ERROR)

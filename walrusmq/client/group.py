@@ -1,43 +1,32 @@
-"""A consumer's group membership: joining, revoking partitions, committing, and sending heartbeats."""
+"""A consumer's group membership: joining, revoking partitions, and sending heartbeats."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator
 from typing import Any
 
-from walrusmq.client.cluster import Backoff, Cluster
-from walrusmq.client.committed import commit, fetch_committed
-from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.member import JOIN_AGAIN, Member
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.background_jobs import watched
+from walrusmq.client.cluster import Cluster
+from walrusmq.client.committed import fetch_some_committed
+from walrusmq.client.committer import Committer
+from walrusmq.client.errors import ClientError, ConnectError
+from walrusmq.client.frozen_clock import ADVICE, cannot_wait, is_frozen
+from walrusmq.client.listeners import Listeners, Partitions
+from walrusmq.client.member import Member
+from walrusmq.client.positions import GROUP
 from walrusmq.client.reader import Reader
-from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 JOINING = "join"
 """These requests wait for the other members, so they have a connection of their own."""
-METADATA_AGE_S = 30.0
-"""How often the leader checks for new partitions."""
 HEARTBEATS = "heartbeats"
 LEAVE_TIMEOUT_S = 5.0
-JOIN_AGAIN_AFTER_S = 0.1
+RETRY_S = 0.1
 
 log = logging.getLogger("walrusmq.client")
-
-Partitions = frozenset[TopicPartition]
-Listener = Callable[[Partitions], Awaitable[None] | None]
-"""A rebalance callback. It gets the partitions, and may await anything."""
-
-
-class Listeners:
-    """The user's rebalance callbacks."""
-
-    def __init__(self, on_assigned: Listener | None, on_revoked: Listener | None, on_lost: Listener | None) -> None:
-        self.on_assigned = on_assigned
-        self.on_revoked = on_revoked
-        self.on_lost = on_lost or on_revoked
 
 
 class Group:
@@ -59,19 +48,19 @@ class Group:
         auto_commit_interval_ms: int | None,
     ) -> None:
         self.member = member
+        self.committer = Committer(cluster, member, reader.fetcher)
         self._has_joined = False
-        self._is_joining = False
-        """Whether a request that will start a new generation is in flight."""
         self._cluster = cluster
         self._reader = reader
+        self._outages = reader.fetcher.outages
         self._listeners = listeners
         self._rebalance_timeout_s = rebalance_timeout_ms / 1000
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
         self._auto_commit_s = None if auto_commit_interval_ms is None else auto_commit_interval_ms / 1000
         self._must_join = asyncio.Event()
-        self._committed: dict[TopicPartition, int] = {}
-        self._counts: dict[str, int] = {}
-        self._tasks = [asyncio.create_task(self._guard(each())) for each in (self._stay, self._keep_alive)]
+        reader.topics.on_change = self._join_again
+        self._joining = watched(self._stay(), "consumer", reader.fetcher.end)
+        self._heartbeats = watched(self._keep_alive(), "consumer", reader.fetcher.end)
 
     async def joined(self) -> None:
         """Wait until the member has its first partitions, or has failed."""
@@ -79,218 +68,173 @@ class Group:
             await self._reader.fetcher.change()
 
     async def leave(self) -> None:
-        """Commit what has been handled, and leave."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.wait(self._tasks)
+        """Commit what has been handled, call ``on_revoked``, and leave. Raises only what that listener raises."""
+        member, loop = self.member, asyncio.get_running_loop()
+        left_s = min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)
+        self._joining.cancel()
         try:
-            async with asyncio.timeout(min(LEAVE_TIMEOUT_S, self._cluster.request_timeout_s)):
-                if self._auto_commit_s is not None:
-                    await self._commit_finished(self.commit)
-                if (request := self.member.leave_request()) is not None:
-                    await self._cluster.ask_node(await self._cluster.coordinator(self.member.group), request)
-        except TimeoutError:
-            log.warning("couldn't leave group %s: its coordinator didn't answer in time", self.member.group)
+            await asyncio.wait([self._joining])
+            member.is_joining, began = False, loop.time()
+            self._reader.stop()
+            async with self._unless_late("commit for", left_s):
+                await self.committer.wait_for_pending()
+                if self._auto_commit_s is not None and not member.has_lost:
+                    await self.committer.commit_automatically(retries=True)
+            left_s -= loop.time() - began
+            if member.has_lost:
+                await self._lose()
+            elif member.owned:
+                await self._listeners.call(self._listeners.on_revoked, member.owned)
+        finally:
+            self._heartbeats.cancel()
+            await asyncio.wait([self._heartbeats])
+            if (request := member.leave_request()) is not None:
+                async with self._unless_late("leave", max(left_s, RETRY_S)):
+                    await self._cluster.ask_node(await self._cluster.coordinator(member.group), request)
+
+    @contextlib.asynccontextmanager
+    async def _unless_late(self, what: str, timeout_s: float) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(timeout_s):
+                yield
         except ClientError as error:
-            log.warning("couldn't leave group %s: %s", self.member.group, error)
+            log.warning("couldn't %s group %s: %s", what, self.member.group, error)
+        except TimeoutError:
+            log.warning("couldn't %s group %s: its coordinator didn't answer in time", what, self.member.group)
 
-    async def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """Commit offsets as a member. Raises BrokerError if the partitions have been reassigned."""
-        backoff = Backoff(self._cluster.request_timeout_s)
-        while True:
-            generation, owned = self.member.generation, self.member.owned
-            try:
-                return await self._commit_now(offsets)
-            except BrokerError as error:
-                is_outrun = error.code == ErrorCode.ILLEGAL_GENERATION and self._is_superseded(generation)
-                if error.code != ErrorCode.REBALANCE_IN_PROGRESS and not is_outrun:
-                    raise
-                await backoff.wait("committing", error)
-                if (owned - self.member.owned) & offsets.keys():
-                    raise
+    def _join_again(self) -> None:
+        self._reader.is_rebalancing = True
+        self._must_join.set()
 
-    def _is_superseded(self, generation: int) -> bool:
-        """Whether our own join may have ended this generation while another request was in flight."""
-        return self.member.generation >= 0 and (self._is_joining or generation != self.member.generation)
-
-    async def _commit_now(self, offsets: Mapping[TopicPartition, int]) -> None:
-        member = self.member
-        if member.generation < 0:  # the broker would treat this as a commit from outside the group
-            why = "others may read these partitions now"
-            raise BrokerError(ErrorCode.ILLEGAL_GENERATION, f"committing for group {member.group}", why)
-        await commit(
-            self._cluster,
-            member.group,
-            offsets,
-            generation=member.generation,
-            member_id=member.member_id,
-            instance_id=member.instance_id,
-        )
-        self._committed.update(offsets)
-
-    async def _guard(self, work: Awaitable[None]) -> None:
-        """Pass a task's exception on to the consumer's caller."""
-        try:
-            await work
-        except Exception as error:
-            if not isinstance(error, ClientError):
-                log.exception("the consumer of group %s has failed", self.member.group)
-            self._reader.fetcher.end(error)
+    def _note(self, job: str, error: ClientError) -> None:
+        """Raise an error that retries can't mend. A login that worked once may work again."""
+        if not error.is_retriable and not (self._has_joined and isinstance(error, ConnectError)):
+            raise error
+        if job not in self._outages:
+            log.warning("group %s: %s; trying again", self.member.group, error)
+        self._outages.note(job, error)
+        if is_frozen(asyncio.get_running_loop()):
+            raise cannot_wait(error)
 
     async def _stay(self) -> None:
         while True:
+            self._reader.is_rebalancing = True
             try:
                 await self._join()
             except ClientError as error:
-                if not error.is_retriable:
-                    raise
-                log.warning("group %s: %s; joining again", self.member.group, error)
-                self._reader.fetcher.note_outage(JOINING, error)
-                await asyncio.sleep(JOIN_AGAIN_AFTER_S)
+                self.member.is_joining = False
+                self._note(JOINING, error)
+                await asyncio.sleep(RETRY_S)
                 continue
-            self._has_joined = True
-            self._reader.fetcher.note_outage(JOINING, None)
+            self._has_joined, self._reader.is_rebalancing = True, self._must_join.is_set()
+            self._outages.end(JOINING)
             self._reader.fetcher.notify()
             await self._must_join.wait()
 
     async def _join(self) -> None:
         """Join and rejoin until this member's assignment is stable."""
-        member = self.member
+        member, topics = self.member, self._reader.topics
         if not member.is_cooperative and not member.has_lost:
             await self._revoke(member.owned)
         while True:
             if member.has_lost:
                 await self._lose()
-            self._is_joining = True
-            response = await self._ask(member.join_request(), self._rebalance_timeout_s)
-            self._is_joining = False
+            member.is_joining = True
+            response = await self._ask(member.join_request())
+            member.is_joining = False
             if not member.take_join(response):
                 continue
+            await self._cluster.refresh(names := member.topics | member.topics_of_all())
             self._must_join.clear()
-            response = await self._ask(member.sync_request(await self._count_partitions()), self._rebalance_timeout_s)
-            partitions = member.take_sync(response)
+            topics.follow(names)
+            partitions = member.take_sync(await self._ask(member.sync_request(topics.counts)))
             if partitions is None:
                 continue
             gone = member.owned - partitions
             await self._revoke(gone)
             await self._begin(partitions - member.owned)
-            member.owned = partitions
             if not gone:
                 return
 
-    async def _ask(self, request: Any, wait_s: float) -> Any:
+    async def _ask(self, request: Any) -> Any:
         """Ask the coordinator, which may make us wait for the other members."""
         return await self._cluster.ask_coordinator(
-            self.member.group, request, lambda response: [response.error_code], purpose=JOINING, wait_s=wait_s
+            self.member.group,
+            request,
+            lambda response: [response.error_code],
+            purpose=JOINING,
+            wait_s=self._rebalance_timeout_s,
         )
 
-    async def _count_partitions(self) -> dict[str, int]:
-        """The partition counts of all subscribed topics, if this member is the leader."""
-        topics = self.member.topics_of_all()
-        if topics:
-            await self._cluster.refresh(topics)
-        known = self._cluster.metadata.topics
-        self._counts = {name: len(known[name].leaders) for name in topics if name in known}
-        return self._counts
-
     async def _begin(self, partitions: Partitions) -> None:
-        if not partitions:
-            return
-        committed = await fetch_committed(self._cluster, self.member.group, partitions)
-        self._committed.update(committed)
-        log.info("group %s: reading %s", self.member.group, ", ".join(map(str, sorted(partitions))))
-        offsets = {where: committed.get(where) for where in partitions}
-        await self._reader.begin(offsets, lambda: self._call_listener(self._listeners.on_assigned, partitions))
+        """Start reading. A partition whose offset is in an open transaction waits for it, and the others don't."""
+        reader, member = self._reader, self.member
+        while partitions:
+            topic_ids = reader.topic_ids(partitions)  # first: an offset must never be taken for a later topic's
+            committed, pending = await fetch_some_committed(self._cluster, member.group, partitions)
+            if ready := partitions.difference(pending):
+                log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
+                added = reader.add({where: committed.get(where) for where in sorted(ready)}, topic_ids)
+                member.owned |= ready
+                for position in added:
+                    reader.fetcher.hold(position, GROUP)
+                await reader.located(added)
+                await self._listeners.call(self._listeners.on_assigned, ready)
+                for position in added:
+                    reader.fetcher.release(position, GROUP)
+                self._has_joined = True
+            if not (partitions := partitions - ready) or self._must_join.is_set():
+                return
+            self._outages.note(JOINING, pending[min(pending)])
+            await asyncio.sleep(RETRY_S)
 
     async def _revoke(self, partitions: Partitions) -> None:
         """Finish the records in progress, commit them, and release the partitions."""
         if not partitions:
             return
         await self._reader.settle(partitions, self._rebalance_timeout_s)
+        await self.committer.wait_for_pending()
         if self._auto_commit_s is not None:
-            await self._commit_finished(self.commit)
-        await self._call_listener(self._listeners.on_revoked, partitions)
-        self._forget(partitions)
+            await self.committer.commit_automatically(retries=True)
+        await self._listeners.call(self._listeners.on_revoked, partitions)
+        self._reader.drop(partitions)
+        self.member.owned -= partitions
 
     async def _lose(self) -> None:
         """The group has dropped this member. Its partitions may have new owners, so nothing is committed."""
         member = self.member
         lost, member.owned, member.has_lost = member.owned, frozenset(), False
         if lost:
-            log.warning("group %s has given our partitions to others; joining again", member.group)
+            log.warning("group %s has given our partitions to others", member.group)
             self._reader.drop(lost)
-            await self._call_listener(self._listeners.on_lost, lost)
-            self._forget(lost)
-
-    def _forget(self, partitions: Partitions) -> None:
-        self._reader.drop(partitions)
-        self.member.owned -= partitions
-        for where in partitions:
-            self._committed.pop(where, None)
-
-    async def _call_listener(self, listener: Listener | None, partitions: Partitions) -> None:
-        if listener is None:
-            return
-        try:
-            async with asyncio.timeout(self._rebalance_timeout_s):
-                waiting = listener(partitions)
-                if waiting is not None:
-                    await waiting
-        except TimeoutError:
-            log.warning("group %s: a listener took too long, and the rebalance continues without it", self.member.group)
+            await self._listeners.call(self._listeners.on_lost, lost)
 
     async def _keep_alive(self) -> None:
-        """Send heartbeats, commit periodically, and look for new partitions."""
+        """Send heartbeats, and commit periodically."""
         loop = asyncio.get_running_loop()
-        committed_at = looked_at = loop.time()
+        committed_at = loop.time()
+        if is_frozen(loop):
+            log.warning("group %s gets no heartbeats while the clock is frozen: %s", self.member.group, ADVICE)
         while True:
             await asyncio.sleep(self._heartbeat_interval_s)
-            member = self.member
+            self._reader.progress.warn_of_long_claims()
             try:
-                if member.generation < 0:
-                    await self._probe()
-                    continue
-                generation = member.generation
-                response = await self._cluster.ask_coordinator(
-                    member.group, member.heartbeat_request(), lambda answer: [answer.error_code]
-                )
-                self._reader.fetcher.note_outage(HEARTBEATS, None)
-                if (
-                    generation == member.generation
-                    and not self._is_joining
-                    and not member.is_settled(response.error_code)
-                ):
-                    self._must_join.set()
-                if self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s:
+                await self._beat()
+                self._outages.end(HEARTBEATS)
+                is_due = self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s
+                if is_due and self.member.generation >= 0:
                     committed_at = loop.time()
-                    await self._commit_finished(self._commit_now)
-                if member.is_leader and loop.time() - looked_at >= METADATA_AGE_S:
-                    looked_at = loop.time()
-                    if self._counts != await self._count_partitions():
-                        self._must_join.set()
+                    await self.committer.commit_automatically(retries=False)
             except ClientError as error:
-                if not error.is_retriable:
-                    raise
-                log.warning("group %s: %s", member.group, error)
-                self._reader.fetcher.note_outage(HEARTBEATS, error)
+                self._note(HEARTBEATS, error)
 
-    async def _probe(self) -> None:
-        """A join may take minutes. Ask the coordinator something else meanwhile, to notice if it is gone."""
-        await self._cluster.ask_coordinator(self.member.group, MetadataRequest(topics=[]), lambda _: ())
-        self._reader.fetcher.note_outage(HEARTBEATS, None)
-
-    async def _commit_finished(self, commit: Callable[[Mapping[TopicPartition, int]], Awaitable[None]]) -> None:
-        """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
-        finished = {
-            where: offset
-            for where, offset in self._reader.finished().items()
-            if where in self.member.owned and self._committed.get(where) != offset
-        }
-        if not finished:
+    async def _beat(self) -> None:
+        member, generation = self.member, self.member.generation
+        if generation < 0:  # a join may take minutes: ask the coordinator something else, to notice if it is gone
+            await self._cluster.ask_coordinator(member.group, MetadataRequest(topics=[]), lambda _: ())
             return
-        try:
-            await commit(finished)
-        except ClientError as error:
-            if not error.is_retriable and not (isinstance(error, BrokerError) and error.code in JOIN_AGAIN):
-                raise
-            log.warning("group %s: %s; some records may be handled again", self.member.group, error)
+        response = await self._cluster.ask_coordinator(
+            member.group, member.heartbeat_request(), lambda answer: [answer.error_code]
+        )
+        if generation == member.generation and not member.is_joining and not member.is_settled(response.error_code):
+            self._join_again()

@@ -6,6 +6,7 @@ member sends heartbeats, whose responses tell it when to rejoin.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable, Sequence
 from struct import Struct
 
@@ -15,6 +16,7 @@ from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages import consumer_protocol
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
@@ -25,9 +27,13 @@ from walrusmq.protocol.messages.join_group import (
     JoinGroupResponseMember,
 )
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.offset_commit import OffsetCommitRequest
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
+from walrusmq.protocol.primitives import Array, Int32
+from walrusmq.protocol.schema import field, message
 
 PROTOCOL_TYPE = "consumer"
+STICKY = "sticky"
 NO_GENERATION = -1
 VERSION = 3
 """The version of subscriptions and assignments. Other members may use older ones."""
@@ -36,6 +42,14 @@ _VERSION = Struct(">h")
 LOST = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION})
 """These errors mean that the group has dropped this member."""
 JOIN_AGAIN = LOST | {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.MEMBER_ID_REQUIRED}
+
+
+@message(api_key=None, kind="data", versions="0-1")
+class StickyUserData:
+    """What a member that offers the assignor "sticky" had before (KIP-54), and in which generation (KIP-341)."""
+
+    previous_assignment: list[consumer_protocol.TopicPartition] = field(Array(consumer_protocol.TopicPartition), "0+")
+    generation: int = field(Int32, "1+", default=NO_GENERATION)
 
 
 class Member:
@@ -59,7 +73,8 @@ class Member:
         self.member_id = ""
         self.generation = NO_GENERATION
         self.owned: frozenset[TopicPartition] = frozenset()
-        self.is_leader = False
+        self.is_joining = False
+        """Whether a request that will start a new generation is in flight."""
         self.has_lost = False
         """Whether this member's partitions may have been reassigned before it released them."""
         self._assignors = assignors
@@ -67,6 +82,8 @@ class Member:
         self._rebalance_timeout_ms = rebalance_timeout_ms
         self._subscriptions: dict[str, Subscription] = {}
         self._assignor = ""
+        self._last_assignment = StickyUserData()
+        """With an eager assignor, a member owns nothing when it joins. This tells the leader what it had."""
 
     @property
     def is_cooperative(self) -> bool:
@@ -75,15 +92,6 @@ class Member:
 
     def join_request(self) -> JoinGroupRequest:
         """Ask to be a member of the next generation."""
-        subscription = ConsumerProtocolSubscription(
-            topics=sorted(self.topics),
-            owned_partitions=[
-                consumer_protocol.TopicPartition(topic=topic, partitions=numbers)
-                for topic, numbers in by_topic(sorted(self.owned)).items()
-            ],
-            generation_id=self.generation,
-        )
-        metadata = _VERSION.pack(VERSION) + codec(ConsumerProtocolSubscription, VERSION).encode(subscription)
         return JoinGroupRequest(
             group_id=self.group,
             session_timeout_ms=self._session_timeout_ms,
@@ -91,8 +99,20 @@ class Member:
             member_id=self.member_id,
             group_instance_id=self.instance_id,
             protocol_type=PROTOCOL_TYPE,
-            protocols=[JoinGroupRequestProtocol(name=name, metadata=metadata) for name in self._assignors],
+            protocols=[JoinGroupRequestProtocol(name=name, metadata=self._metadata(name)) for name in self._assignors],
         )
+
+    def _metadata(self, assignor: str) -> bytes:
+        subscription = ConsumerProtocolSubscription(
+            topics=sorted(self.topics), owned_partitions=_listed(sorted(self.owned)), generation_id=self.generation
+        )
+        if assignor == STICKY and self._last_assignment.generation != NO_GENERATION:
+            subscription.user_data = codec(StickyUserData, 1).encode(self._last_assignment)
+        return _VERSION.pack(VERSION) + codec(ConsumerProtocolSubscription, VERSION).encode(subscription)
+
+    def has_superseded(self, generation: int) -> bool:
+        """Whether our own join may have ended this generation while another request was in flight."""
+        return self.generation >= 0 and (self.is_joining or generation != self.generation)
 
     def take_join(self, response: JoinGroupResponse) -> bool:
         """Whether the join succeeded. If not, rejoin. Raises BrokerError."""
@@ -102,9 +122,8 @@ class Member:
             return False
         self.member_id = response.member_id
         self.generation = response.generation_id
-        self.is_leader = response.leader == response.member_id
         self._assignor = response.protocol_name or ""
-        self._subscriptions = {each.member_id: _subscription(each) for each in response.members}
+        self._subscriptions = {each.member_id: _subscription(each, self._assignor) for each in response.members}
         return True
 
     def topics_of_all(self) -> frozenset[str]:
@@ -134,7 +153,18 @@ class Member:
         """This member's new partitions, or None if it must rejoin. Raises BrokerError."""
         if not self._accepts(response.error_code, "getting partitions"):
             return None
-        return frozenset(decode_assignment(response.assignment))
+        partitions = decode_assignment(response.assignment)
+        self._last_assignment = StickyUserData(previous_assignment=_listed(partitions), generation=self.generation)
+        return frozenset(partitions)
+
+    def commit_request(self) -> OffsetCommitRequest:
+        """A commit by this member, still without offsets."""
+        return OffsetCommitRequest(
+            group_id=self.group,
+            generation_id_or_member_epoch=self.generation,
+            member_id=self.member_id,
+            group_instance_id=self.instance_id,
+        )
 
     def heartbeat_request(self) -> HeartbeatRequest:
         """Say that this member is alive."""
@@ -169,21 +199,34 @@ class Member:
         return False
 
 
-def _subscription(member: JoinGroupResponseMember) -> Subscription:
+def _subscription(member: JoinGroupResponseMember, assignor: str) -> Subscription:
     """Decode another member's subscription. Its version may be older, or newer than ours."""
     version = min(_VERSION.unpack_from(member.metadata)[0], VERSION)
     said, _ = codec(ConsumerProtocolSubscription, version).decode(member.metadata, _VERSION.size)
-    owned = frozenset(
-        TopicPartition(each.topic, number) for each in said.owned_partitions for number in each.partitions
-    )
-    return Subscription(frozenset(said.topics), owned, said.generation_id, member.group_instance_id)
+    listed, generation = said.owned_partitions, said.generation_id
+    if assignor == STICKY and said.user_data:
+        last = _sticky_user_data(said.user_data)
+        listed, generation = last.previous_assignment, last.generation
+    owned = frozenset(TopicPartition(each.topic, number) for each in listed for number in each.partitions)
+    return Subscription(frozenset(said.topics), owned, generation, member.group_instance_id)
+
+
+def _sticky_user_data(data: bytes) -> StickyUserData:
+    """It doesn't say its version. As in Java, a member whose data fits none counts as new."""
+    for version in (1, 0):
+        with contextlib.suppress(MalformedMessage):
+            decoded: StickyUserData = codec(StickyUserData, version).decode(data, 0)[0]
+            return decoded
+    return StickyUserData()
+
+
+def _listed(partitions: Iterable[TopicPartition]) -> list[consumer_protocol.TopicPartition]:
+    return [
+        consumer_protocol.TopicPartition(topic=topic, partitions=numbers)
+        for topic, numbers in by_topic(partitions).items()
+    ]
 
 
 def _encoded(partitions: Iterable[TopicPartition]) -> bytes:
-    assignment = ConsumerProtocolAssignment(
-        assigned_partitions=[
-            consumer_protocol.TopicPartition(topic=topic, partitions=numbers)
-            for topic, numbers in by_topic(partitions).items()
-        ]
-    )
+    assignment = ConsumerProtocolAssignment(assigned_partitions=_listed(partitions))
     return _VERSION.pack(VERSION) + codec(ConsumerProtocolAssignment, VERSION).encode(assignment)

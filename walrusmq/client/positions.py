@@ -6,21 +6,24 @@ from collections import deque
 from collections.abc import Iterator
 from struct import Struct
 
-from walrusmq.client.decoding import decode_records
+from walrusmq.client.decoding import MAX_RUN, decode_records
 from walrusmq.client.errors import ClientError, Unreadable
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.protocol.records.header import HEADER_BYTES
-from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
+from walrusmq.protocol.records.legacy import CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MAGIC_AT, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.record_bytes import unpack
 
 PARTITION_BYTES = 1 << 20
 """A partition isn't fetched while this much of it is unread."""
 MAX_UNPACKED_BYTES = 256 << 20
 """The limit for one batch. No broker accepts one that needs more."""
+MAX_JOINED_BATCHES = 500
+MAX_JOINED_BYTES = 4 << 20
+"""A list of records grows by no more than this, so that unpacking it doesn't hold up the event loop."""
 
 USER, GROUP = "user", "group"
+NO_OFFSET = -1
 
 _PLACE = Struct(">qi")
 """Base offset and length, which every batch begins with."""
@@ -29,7 +32,7 @@ LAST_DELTA_AT = 23
 
 
 class Position:
-    """One partition: how far it has been read, and the records that come next."""
+    """One partition: how far it has been read, handled and committed, and the records that come next."""
 
     __slots__ = (
         "_after",
@@ -38,42 +41,62 @@ class Position:
         "_handled",
         "_header",
         "_unhandled",
+        "_unpacked_bytes",
         "at",
         "buffered_bytes",
-        "end",
+        "claims",
+        "committed",
         "error",
         "fetched",
+        "floor",
         "hand",
         "holds",
+        "is_gone",
+        "old_topic_id",
+        "start_at",
         "topic_id",
         "unpacked",
+        "until",
         "where",
     )
 
-    def __init__(self, where: TopicPartition) -> None:
+    def __init__(self, where: TopicPartition, topic_id: bytes, offset: int | None, start_at: int) -> None:
         self.where = where
-        self.topic_id: bytes | None = None
-        """Which topic of this name the offsets belong to, once that is known."""
+        self.topic_id = topic_id
+        """Which topic of this name the offsets belong to."""
+        self.old_topic_id = NO_TOPIC_ID
+        """The deleted topic that had this name before."""
+        self.is_gone = False
+        """Whether the cluster has no such partition at the moment."""
+        self.start_at = start_at
+        """The ListOffsets timestamp to look up while the offset is unknown."""
         self.holds: set[str] = set()
         """Who has paused the partition: USER, GROUP, or both. Neither can lift the other's pause."""
-        self.end = -1
-        """The offset after the last readable record, as last reported by the leader, or -1 if unknown."""
-        self.move(None)
+        self.committed = offset
+        """The offset that the group is known to have."""
+        self.floor = NO_OFFSET
+        """The last offset that was sent as a commit. Later commits go behind it only after a seek."""
+        self.until: int | None = None
+        """Where reading to the end stops, once that has been looked up."""
+        self._unpacked_bytes = 0
+        self.move(offset)
 
     def __repr__(self) -> str:
         return str(self.where)
 
     def move(self, offset: int | None) -> None:
-        """Seek to an offset, and drop the buffered records. None means that it must be looked up first."""
+        """Go to an offset, and drop the buffered records. None means that it must be looked up first."""
         self.fetched = offset
         """The next offset to fetch."""
         self.buffered_bytes = 0
         self.at = 0
         """How many of the unpacked records have been handed out."""
         self.hand = 0
-        """How many of the records handed out last are still being handled."""
+        """How many of the records handed out last are in progress."""
+        self.claims: dict[object, int] = {}
+        """The first offsets that other tasks or threads have in progress."""
         self.error: ClientError | None = None
-        """The error that blocks this partition until the next seek."""
+        """The error to raise after the buffered records."""
         self.unpacked: list[Record] = []
         self._unhandled: deque[int] = deque()
         self._handled: set[int] = set()
@@ -81,6 +104,16 @@ class Position:
         self._batches: deque[memoryview] = deque()
         self._chunks: Iterator[list[Record]] | None = None
         """The rest of the batch that is being unpacked."""
+
+    def seek(self, offset: int | None) -> None:
+        """Move, and let commits follow even if that is backwards."""
+        self.move(offset)
+        self.floor = NO_OFFSET
+
+    def reset(self, start_at: int) -> None:
+        """Forget all offsets, since the partition no longer has them, and look up where to go on."""
+        self.seek(None)
+        self.start_at, self.committed, self.until = start_at, None, None
 
     @property
     def next_offset(self) -> int | None:
@@ -90,14 +123,14 @@ class Position:
     @property
     def finished(self) -> int | None:
         """The offset up to which all records have been handled."""
-        if self._unhandled:
-            return self._unhandled[0]
-        return self._offset_at(self.at - self.hand)
+        offset = self._unhandled[0] if self._unhandled else self._offset_at(self.at - self.hand)
+        return offset if offset is None else min([offset, *self.claims.values()])
 
     @property
     def committable(self) -> int | None:
-        """What a manual commit stores. It includes the loop's record, but none that `process` is still working on."""
-        return self._unhandled[0] if self._unhandled else self.next_offset
+        """What a commit may store."""
+        finished = self.finished
+        return finished if finished is None else max(finished, self.floor)
 
     def take_back(self, count: int) -> None:
         """Put the last records back, so that they are returned again."""
@@ -108,9 +141,15 @@ class Position:
         return self.unpacked[index].offset if index < len(self.unpacked) else self._after
 
     @property
-    def is_in_hand(self) -> bool:
+    def is_in_progress(self) -> bool:
         """Whether records that were handed out haven't been handled yet."""
-        return self.hand > 0 or bool(self._unhandled)
+        return bool(self.hand or self.claims or self._unhandled)
+
+    def claim(self, holder: object) -> None:
+        """Keep the records handed out last in progress while later ones are handed out."""
+        self.claims[holder] = self.unpacked[self.at - self.hand].offset
+        self.hand = 0
+        self.unpacked = self.unpacked.copy()  # a loop over the old list notices, and asks again
 
     def begin(self, offset: int) -> None:
         """Mark a record as being handled concurrently."""
@@ -126,15 +165,27 @@ class Position:
     @property
     def wants_more(self) -> bool:
         """Whether to fetch from this partition now."""
-        return (
-            self.fetched is not None and self.error is None and not self.holds and self.buffered_bytes < PARTITION_BYTES
-        )
+        return self.error is None and not self.holds and self.buffered_bytes < PARTITION_BYTES
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the user would miss something if the partition couldn't be fetched."""
+        return USER not in self.holds and self.buffered_bytes < PARTITION_BYTES
+
+    @property
+    def has_records(self) -> bool:
+        """Whether there are records to hand out, or batches that may hold some."""
+        return self.at < len(self.unpacked) or self._chunks is not None or bool(self._batches)
 
     @property
     def is_readable(self) -> bool:
-        """Whether there are records to hand out now, batches that may hold some, or an error to raise."""
-        has_more = self.at < len(self.unpacked) or self._chunks is not None or bool(self._batches)
-        return not self.holds and (has_more or self.error is not None)
+        """Whether there may be records to hand out now, or there is an error to raise."""
+        return not self.holds and (self.has_records or self.error is not None)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether everything that was fetched has been handled."""
+        return not self.has_records and not self.is_in_progress
 
     @property
     def is_amid_batch(self) -> bool:
@@ -143,57 +194,76 @@ class Position:
 
     def take(self, data: memoryview) -> None:
         """Buffer whole batches as a leader sent them. The last one may be truncated."""
+        assert self.fetched is not None
         at = 0
-        while len(data) - at >= HEADER_BYTES:
+        while len(data) - at > MAGIC_AT:
             base_offset, length = _PLACE.unpack_from(data, at)
+            if data[at + MAGIC_AT] != CURRENT_MAGIC or length < MIN_BATCH_LENGTH:
+                self.error = Unreadable(*self.where, self.fetched, _not_a_batch(data[at + MAGIC_AT]))
+                break
             end = at + LOG_OVERHEAD_BYTES + length
-            if length < 0 or end > len(data):
+            if end > len(data):
                 break
             self._batches.append(data[at:end])
             self.buffered_bytes += end - at
             self.fetched = base_offset + _LAST_DELTA.unpack_from(data, at + LAST_DELTA_AT)[0] + 1
             at = end
 
-    def records(self) -> list[Record]:
-        """The unpacked records, of which ``at`` have been handed out. Unpacks the next ones if none are left.
+    def unpack(self) -> None:
+        """Unpack the next records if none are left. Raises the partition's error once its turn has come.
 
-        If an error blocks the partition, every call raises it until the next seek.
+        An unreadable batch raises until the next seek. After a broker's error, the partition is fetched again.
         """
-        if self.error is not None:
-            raise self.error
-        while self.at >= len(self.unpacked) and (self._chunks is not None or self._batches):
-            try:
-                self._unpack_more()
-            except KafkaError as error:
-                assert self._after is not None
-                self.error = Unreadable(*self.where, self._after, str(error))
-                raise self.error from None
-        return self.unpacked
+        while self.at >= len(self.unpacked) and self.has_records:
+            self._unpack_more()
+        if (error := self.error) is not None and not self.has_records:
+            if not isinstance(error, Unreadable):
+                self.error = None
+            raise error.with_traceback(None)
 
     def _unpack_more(self) -> None:
-        """Unpack the next records, or move to the next batch."""
-        if self._chunks is None:
-            batch = self._batches.popleft()
-            self.buffered_bytes -= len(batch)
-            self._header, body = unpack(batch, MAX_UNPACKED_BYTES)
-            self._chunks = iter(()) if self._header.is_control else decode_records(*self.where, self._header, body)
-        records = next(self._chunks, None)
+        """Add the next records to those that are left, or move to the next batch."""
         start = self._after
         assert start is not None
+        try:
+            if self._chunks is None:
+                batch = self._batches.popleft()
+                self.buffered_bytes -= len(batch)
+                header, body = unpack(batch, MAX_UNPACKED_BYTES)
+                self._header, self._unpacked_bytes = header, self._unpacked_bytes + len(body)
+                self._chunks = iter(()) if header.is_control else decode_records(*self.where, header, body)
+            records = next(self._chunks, None)
+        except KafkaError as error:
+            self.error = Unreadable(*self.where, start, str(error))
+            self._batches.clear()
+            self._chunks, self.buffered_bytes = None, 0
+            return
         if records is None:
-            self._chunks, records = None, []
+            self._chunks = None
             self._after = max(start, self._header.last_offset + 1)
-        else:
-            self._after = max(start, records[-1].offset + 1)
-            if records[0].offset < start:
-                records = [record for record in records if record.offset >= start]
-        self.unpacked, self.at, self.hand = records, 0, 0
+            return
+        self._after = max(start, records[-1].offset + 1)
+        if records[0].offset < start:
+            records = [record for record in records if record.offset >= start]
+        if self.at < len(self.unpacked):
+            records = self.unpacked[self.at :] + records
+        self.unpacked, self.at = records, 0
 
     def hand_out(self, max_records: int | None = None) -> list[Record]:
-        """Return the next unpacked records."""
-        records = self.records()
-        if max_records is not None or self.at:
-            records = records[self.at : None if max_records is None else self.at + max_records]
+        """Return the next records that have arrived, even if they were stored in several batches."""
+        wanted, max_bytes = max_records or MAX_RUN, self._unpacked_bytes + MAX_JOINED_BYTES
+        for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
+            is_enough = len(self.unpacked) - self.at >= wanted or self._unpacked_bytes > max_bytes
+            if is_enough or (self._chunks is None and not self._batches):
+                break
+            self._unpack_more()
+        records = self.unpacked[self.at : None if max_records is None else self.at + max_records]
         self.hand = len(records)
         self.at += self.hand
         return records
+
+
+def _not_a_batch(magic: int) -> str:
+    if magic < CURRENT_MAGIC:
+        return f"the records have the format of Kafka before 0.11 (magic {magic}), which this client can't read"
+    return "the batch's header is damaged"

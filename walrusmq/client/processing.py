@@ -17,6 +17,8 @@ WAITING_PER_WORKER = 16
 """How many records may be queued per worker."""
 FIRST_RETRY_S = 0.1
 LAST_RETRY_S = 10.0
+MAX_ERROR_CHARACTERS = 1000
+"""An error may quote its whole record. A dead letter with both would be too large."""
 ORDERS = ("key", "partition", "none")
 
 log = logging.getLogger("walrusmq.client")
@@ -37,6 +39,7 @@ class Processor:
         self._order = order
         self._retries = retries
         self._dead_letters = dead_letters
+        self._is_running = True
         self._lanes: dict[object, Lane] = {}
         self._ready: asyncio.Queue[object] = asyncio.Queue()
         """Lanes that are waiting for a worker. The limit on queued records bounds this."""
@@ -44,6 +47,7 @@ class Processor:
     async def run(self, records: AsyncIterable[Record], concurrency: int) -> None:
         """Handle these records. If one fails for good, raise the handler's last exception."""
         room = asyncio.Semaphore(concurrency * (1 + WAITING_PER_WORKER))
+        self._reader.progress.finish()
         tasks = [asyncio.create_task(self._work(room)) for _ in range(concurrency)]
         tasks.append(asyncio.create_task(self._fill(records, room)))
         try:
@@ -51,10 +55,12 @@ class Processor:
             for task in done:
                 task.result()
         finally:
+            self._is_running = False  # a handler may swallow its cancellation
             for task in tasks:
                 task.cancel()
+            for position in self._reader.fetcher.positions.values():
+                self._reader.progress.rewind(position)
             await asyncio.wait(tasks)
-            self._reader.rewind()
 
     async def _fill(self, records: AsyncIterable[Record], room: asyncio.Semaphore) -> None:
         positions = self._reader.fetcher.positions
@@ -78,14 +84,13 @@ class Processor:
         return record[:3]
 
     async def _work(self, room: asyncio.Semaphore) -> None:
-        while True:
+        while self._is_running:
             name = await self._ready.get()
             lane = self._lanes[name]
             position, record = lane[0]
-            if self._is_ours(position):
+            if self._reader.fetcher.has(position):
                 await self._handle_or_set_aside(record)
-                position.finish(record.offset)
-                self._reader.notify_progress()
+                self._reader.progress.finish_concurrent(position, record.offset)
             lane.popleft()
             if lane:
                 self._ready.put_nowait(name)
@@ -93,10 +98,6 @@ class Processor:
                 del self._lanes[name]
             self._ready.task_done()
             room.release()
-
-    def _is_ours(self, position: Position) -> bool:
-        """Whether this member still owns the record's partition."""
-        return self._reader.fetcher.positions.get(position.where) is position
 
     async def _handle_or_set_aside(self, record: Record) -> None:
         pause_s = FIRST_RETRY_S
@@ -107,14 +108,13 @@ class Processor:
             except Exception as error:
                 where = f"{record.topic}-{record.partition} at offset {record.offset}"
                 if attempt < self._retries:
-                    log.warning("handling %s failed, retrying: %r", where, error)
+                    log.warning("handling %s failed, retrying: %r", where, _described(error))
                 elif self._dead_letters is None:
                     raise
                 else:
                     await self._set_aside(record, error)
-                    log.error(
-                        "handling %s failed, and the record was sent to %s: %r", where, self._dead_letters[1], error
-                    )
+                    topic = self._dead_letters[1]
+                    log.error("handling %s failed, and the record was sent to %s: %r", where, topic, _described(error))
                     return
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, LAST_RETRY_S)
@@ -127,7 +127,15 @@ class Processor:
             "dead-letter-topic": record.topic,
             "dead-letter-partition": str(record.partition),
             "dead-letter-offset": str(record.offset),
-            "dead-letter-error": f"{type(error).__name__}: {error}",
+            "dead-letter-error": _described(error),
         }
         headers = [*record.headers, *origin.items()]
-        await producer.send(topic, record.value, key=record.key, headers=headers, timestamp_ms=record.timestamp)
+        timestamp_ms = record.timestamp if record.timestamp >= 0 else None
+        await producer.send(topic, record.value, key=record.key, headers=headers, timestamp_ms=timestamp_ms)
+
+
+def _described(error: Exception) -> str:
+    text = f"{type(error).__name__}: {error}"
+    if len(text) > MAX_ERROR_CHARACTERS:
+        text = f"{text[:MAX_ERROR_CHARACTERS]}... ({len(text)} characters)"
+    return text.encode(errors="backslashreplace").decode()

@@ -1,58 +1,73 @@
-"""Hands out a consumer's records, and tracks which of them have been handled."""
+"""Hands out a consumer's records, and adds and removes its partitions."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
+import sys
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 
-from walrusmq.client.cluster import Cluster
+from walrusmq.client.cluster import Backoff, Cluster, bounded
+from walrusmq.client.connection import SILENCE_S
+from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.fetcher import Fetcher
-from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.offsets import find_offsets
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen, real_time
+from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
+from walrusmq.client.offsets import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.positions import GROUP, USER, Position
+from walrusmq.client.progress import Progress
 from walrusmq.client.records import Record
+from walrusmq.client.topic_watch import TopicWatch
 
 log = logging.getLogger("walrusmq.client")
 
 
 class Reader:
-    """Sits between the fetcher and the user's loop.
-
-    Records are in progress ("in hand") until the loop asks for more.
-    """
+    """Sits between the fetcher and the user's loop."""
 
     def __init__(self, cluster: Cluster, fetcher: Fetcher, first_timestamp: int) -> None:
         self.fetcher = fetcher
+        self.progress = Progress(fetcher)
+        self.topics = TopicWatch(cluster, fetcher)
+        self.is_rebalancing = False
+        """Whether the group may be about to give partitions back."""
         self._cluster = cluster
         self._first_timestamp = first_timestamp
-        self._in_hand: Position | None = None
-        self._holder: asyncio.Task[object] | None = None
-        """The task that asked for records last."""
-        self._handled = asyncio.Event()
+        self._first_seen: dict[str, tuple[bytes, int]] = {}
+        """The id and the partition count that each topic had when the consumer subscribed to it."""
 
     async def poll(self, wanted: Collection[Position] | None = None) -> Position | None:
-        """Mark the previous records as handled. Return a position with unpacked records, or None after a change."""
-        fetcher, current = self.fetcher, self._in_hand
-        self._holder = asyncio.current_task()
-        if current is not None:
-            current.hand = 0
+        """Mark the caller's records as handled. Return a position with unpacked records, or None after a change."""
+        fetcher, progress = self.fetcher, self.progress
+        self._cluster.check_caller()
+        progress.finish()
         if fetcher.failure is not None:
             raise fetcher.failure
-        if current is not None and current.is_amid_batch and (wanted is None or current in wanted):
-            current.records()
-            if current.is_readable:
+        if (current := progress.position) is not None and (wanted is None or current in wanted):
+            if self._unpack(current):
                 return current
-        self.handled()
+            progress.position = None
         for position in fetcher.readable:
             if wanted is None or position in wanted:
-                self._in_hand = position
-                position.records()
-                fetcher.look_at(position)
                 await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
-                return position if position.is_readable else None
+                if not position.is_readable:
+                    return None
+                progress.begin(position)
+                has_records = self._unpack(position)
+                fetcher.look_at(position)
+                return position if has_records else None
         await fetcher.change()
         return None
+
+    def _unpack(self, position: Position) -> bool:
+        """Whether a position has records now. If not, or if it raises, the others come first."""
+        try:
+            position.unpack()
+        finally:
+            if not (has_records := position.at < len(position.unpacked)):
+                self.fetcher.look_at(position)
+        return has_records
 
     async def each(self) -> AsyncIterator[Record]:
         """All records, one by one."""
@@ -64,41 +79,84 @@ class Reader:
             while (at := position.at) < len(records):
                 position.at, position.hand = at + 1, 1
                 yield records[at]
-                if position.unpacked is not records or position.holds:  # there was a seek or a pause while we waited
-                    break
+                if position.unpacked is not records or position.holds or not position.hand:
+                    break  # there was a seek, a pause, a commit or another reader while we waited
 
-    async def each_before(self, ends: Mapping[TopicPartition, int]) -> AsyncIterator[Record]:
-        """The records before these offsets. Partitions that are paused or go to another member are left out."""
-        assigned = self.fetcher.positions
+    async def each_until_end(self) -> AsyncIterator[Record]:
+        """The records that each partition has now. Those that are paused, deleted or given away are left out."""
+        assigned, backoff, is_first = self.fetcher.positions.values(), None, True
+        self.progress.finish()
+        for each in assigned:
+            each.until = None
+        while True:
+            problem = None
+            if is_first or any(map(self._lacks_end, assigned)):
+                problem = await self._find_ends()
+                is_first = is_first and isinstance(problem, ConnectError)
+            left = {each for each in assigned if self._has_more(each)}
+            if left:
+                backoff = None
+            elif problem is not None:
+                backoff = backoff or Backoff(self._cluster.request_timeout_s)
+                await backoff.wait("finding the ends of the partitions", problem)
+            elif self.is_rebalancing:
+                await self.fetcher.change()
+            elif not any(map(self._lacks_end, assigned)):
+                return
+            while left:
+                position = await self.poll(left)
+                if position is None:
+                    left = {each for each in left if self._has_more(each)}
+                    continue
+                records, end = position.unpacked, position.until or 0
+                while (at := position.at) < len(records) and records[at].offset < end:
+                    position.at, position.hand = at + 1, 1
+                    yield records[at]
+                    if position.unpacked is not records or position.holds or not position.hand:
+                        break
+                if not self._has_more(position):
+                    left.remove(position)
+            self.progress.finish()
 
-        def has_more(position: Position) -> bool:
-            is_read = assigned.get(position.where) is position and USER not in position.holds
-            return is_read and (position.next_offset is None or position.next_offset < ends[position.where])
+    def _is_read(self, position: Position) -> bool:
+        is_there = not position.is_gone or position.has_records
+        return is_there and USER not in position.holds and self.fetcher.has(position)
 
-        def unfinished(positions: Iterable[Position]) -> set[Position]:
-            return {each for each in positions if each.where in ends and has_more(each)}
+    def _lacks_end(self, position: Position) -> bool:
+        return position.until is None and self._is_read(position)
 
-        left = unfinished(assigned.values())
-        while left:
-            position = await self.poll(left)
-            if position is None:
-                left = unfinished(left)
-                continue
-            records, end = position.unpacked, ends[position.where]
-            while (at := position.at) < len(records) and records[at].offset < end:
-                position.at, position.hand = at + 1, 1
-                yield records[at]
-                if position.unpacked is not records or position.holds:
-                    break
-            if not has_more(position):
-                left.remove(position)
-            left = left or unfinished(assigned.values())  # the loop may have rewound
-        self.handled()
+    def _has_more(self, position: Position) -> bool:
+        end, offset = position.until, position.next_offset
+        return end is not None and self._is_read(position) and (offset is None or offset < end)
+
+    @bounded
+    async def _find_ends(self) -> ClientError | None:
+        """Try once, and return why some ends are still unknown."""
+        try:
+            await self.topics.refresh()
+        except ConnectError as error:
+            return error
+        ids = {}
+        for position in self.fetcher.positions.values():
+            if self._cluster.metadata.leader(*position.where) is not None:
+                position.is_gone = False
+            if self.fetcher.is_outdated(position) or (position.is_gone and position.has_records):
+                position.until = sys.maxsize  # all that is left of the old topic; a new one gets an end of its own
+            elif self._lacks_end(position):
+                ids[position] = position.topic_id
+        found, problem = await find_some_offsets(self._cluster, {each.where: LATEST for each in ids})
+        for position, topic_id in ids.items():
+            if position.topic_id == topic_id:
+                position.until = found.get(position.where)
+        return problem
 
     async def has_records_by(self, deadline: float) -> bool:
         """Wait until `poll` has work, or until this deadline on the event loop's clock."""
-        self.handled()
-        limit = asyncio.timeout_at(deadline)
+        self._cluster.check_caller()
+        self.progress.finish()
+        loop, limit = asyncio.get_running_loop(), asyncio.timeout_at(deadline)
+        if is_frozen(loop) and deadline > loop.time():
+            return await self._has_records_soon(deadline - loop.time())
         try:
             async with limit:
                 while not self.fetcher.readable:
@@ -108,53 +166,71 @@ class Reader:
                 raise
         return bool(self.fetcher.readable)
 
-    def handled(self) -> None:
-        """Mark everything that the loop has received as handled."""
-        if self._in_hand is not None:
-            self._in_hand.hand = 0
-            self.fetcher.look_at(self._in_hand)
-            self._in_hand = None
-        self._handled.set()
+    async def _has_records_soon(self, timeout_s: float) -> bool:
+        """No timer fires while the clock is frozen, but every response to a fetch ends a wait."""
+        deadline = real_time() + timeout_s
+        while not self.fetcher.readable and real_time() < deadline:
+            if not any(each.wants_more for each in self.fetcher.positions.values()):
+                raise cannot_wait("no partition is being read")
+            await self.fetcher.change()
+        return bool(self.fetcher.readable)
 
-    def close(self) -> None:
-        """Mark the records in progress as handled, unless their task failed, was cancelled, or is still busy."""
-        holder = self._holder
-        if (
-            holder is None
-            or holder is asyncio.current_task()
-            or (holder.done() and not holder.cancelled() and holder.exception() is None)
-        ):
-            self.handled()
+    def subscribe(self, topics: Iterable[Topic]) -> None:
+        """Remember these topics as they are now."""
+        self._first_seen.update({each.name: (each.topic_id, len(each.leaders)) for each in topics})
 
-    def notify_progress(self) -> None:
-        """Signal that a concurrent handler has finished a record."""
-        self._handled.set()
+    def follow(self, topics: Iterable[str]) -> None:
+        """Read all partitions of these topics, as they come and go."""
+        self.topics.follow(topics)
+        self.topics.on_change = self._read_all
+        self._read_all()
 
-    def rewind(self) -> None:
-        """Seek back to the first records that the concurrent handlers didn't finish."""
-        for position in self.fetcher.positions.values():
-            if position.is_in_hand:
-                self.fetcher.move(position, position.finished)
+    def _read_all(self) -> None:
+        counts, positions = self.topics.counts, self.fetcher.positions
+        wanted = {TopicPartition(name, number) for name, count in counts.items() for number in range(count)}
+        self.drop(positions.keys() - wanted)
+        self.add(dict.fromkeys(sorted(wanted - positions.keys())), self.topic_ids(wanted))
 
-    def finished(self) -> dict[TopicPartition, int]:
-        """The offset after the handled records of each partition."""
-        positions = self.fetcher.positions
-        return {where: each.finished for where, each in positions.items() if each.finished is not None}
+    def has_seen(self, name: str) -> bool:
+        """Whether the consumer has ever subscribed to a topic of this name."""
+        return name in self._first_seen
 
-    async def begin(
-        self, offsets: Mapping[TopicPartition, int | None], then: Callable[[], Awaitable[None]] | None = None
-    ) -> None:
-        """Add partitions. Those without an offset start at the first timestamp. ``then`` runs before any record."""
-        unknown = {where: self._first_timestamp for where, offset in offsets.items() if offset is None}
-        found = await find_offsets(self._cluster, unknown) if unknown else {}
-        added = [self.fetcher.add(where, found[where] if at is None else at) for where, at in offsets.items()]
-        if then is None:
-            return
-        for position in added:
-            self.fetcher.hold(position, GROUP)
-        await then()
-        for position in added:
-            self.fetcher.release(position, GROUP)
+    def topic_ids(self, partitions: Iterable[TopicPartition]) -> dict[str, bytes]:
+        """The ids that the topics of these partitions have now."""
+        known = self._cluster.metadata.topics
+        return {name: known[name].topic_id if name in known else NO_TOPIC_ID for name, _ in partitions}
+
+    def add(self, offsets: Mapping[TopicPartition, int | None], topic_ids: Mapping[str, bytes]) -> list[Position]:
+        """Add partitions, at offsets that belong to these topics.
+
+        Without an offset, ``auto_offset_reset`` decides. But "latest" means the time of the subscription: a partition
+        that is younger is read from its start, or the records written before the consumer noticed it would be skipped.
+        """
+        added = []
+        for where, offset in offsets.items():
+            first_id, first_count = self._first_seen.get(where.topic, (NO_TOPIC_ID, 0))
+            is_new = where.partition >= first_count or first_id not in (topic_ids[where.topic], NO_TOPIC_ID)
+            start_at = EARLIEST if is_new and self._first_timestamp == LATEST else self._first_timestamp
+            added.append(Position(where, topic_ids[where.topic], offset, start_at))
+            self.fetcher.add(added[-1])
+        return added
+
+    async def located(self, positions: Collection[Position]) -> None:
+        """Wait until these positions know their offsets. Those that keep failing join in later."""
+        outages = self.fetcher.outages
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SILENCE_S):
+                while any(self._is_locating(each) for each in positions):
+                    await self.fetcher.change()
+        while any(self._is_locating(each) and each not in outages for each in positions):
+            await self.fetcher.change()
+        for position in positions:
+            if position.fetched is None and position.error is not None:
+                raise position.error
+
+    def _is_locating(self, position: Position) -> bool:
+        is_sought = position.error is None and not position.is_gone and USER not in position.holds
+        return position.fetched is None and is_sought and self.fetcher.has(position)
 
     async def settle(self, partitions: Collection[TopicPartition], timeout_s: float) -> None:
         """Stop returning records from these partitions, and wait for the ones in progress."""
@@ -163,14 +239,22 @@ class Reader:
             self.fetcher.hold(position, GROUP)
         try:
             async with asyncio.timeout(timeout_s):
-                while any(position.is_in_hand for position in positions):
-                    self._handled.clear()
-                    await self._handled.wait()
+                while any(position.is_in_progress for position in positions):
+                    self.progress.advanced.clear()
+                    await self.progress.advanced.wait()
         except TimeoutError:
-            slow = ", ".join(str(position) for position in positions if position.is_in_hand)
+            slow = ", ".join(str(position) for position in positions if position.is_in_progress)
             log.warning(
                 "records of %s have been in progress for %g s; another member will get them too", slow, timeout_s
             )
+        for position in positions:
+            self.progress.rewind(position)
+
+    def stop(self) -> None:
+        """Stop returning records, and go back to those in progress, so that no position is beyond them."""
+        for position in self.fetcher.positions.values():
+            self.fetcher.hold(position, GROUP)
+            self.progress.rewind(position)
 
     def drop(self, partitions: Collection[TopicPartition]) -> None:
         """Drop these partitions. The loop gets no more of their records, even from the current batch."""

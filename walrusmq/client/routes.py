@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterable
-from types import BuiltinFunctionType
 
 from walrusmq.client.accumulator import Accumulator, TopicQueue
 from walrusmq.client.background_jobs import BackgroundJobs
 from walrusmq.client.batch import Identity, PartitionQueue
 from walrusmq.client.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Timeout, check
+from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, check
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -36,16 +35,6 @@ USUAL_REQUEST_LIMIT_BYTES = 100 << 20
 """Kafka's default for socket.request.max.bytes. It is assumed for a broker that doesn't show its settings."""
 BROKER = 4
 """The kind of resource in DescribeConfigs."""
-
-
-def is_frozen(loop: asyncio.AbstractEventLoop) -> bool:
-    """Whether a test has stopped the loop's clock, as freezegun does. No timer fires then."""
-    return not isinstance(time.monotonic, BuiltinFunctionType) and loop.time() == time.monotonic() == loop.time()
-
-
-def cannot_wait(problem: ClientError) -> Timeout:
-    """The error for a problem that can't be waited out, because the clock is frozen."""
-    return Timeout(f"{problem}. The clock is frozen, so there can be no retry: pass real_asyncio=True to freeze_time")
 
 
 class Routes:

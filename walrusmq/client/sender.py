@@ -12,7 +12,8 @@ from walrusmq.client.batch import Batch, PartitionQueue
 from walrusmq.client.cluster import FIRST_BACKOFF_S, LAST_BACKOFF_S, Cluster
 from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout
-from walrusmq.client.routes import LEADERS, UPKEEP, Routes, cannot_wait, is_frozen
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen
+from walrusmq.client.routes import LEADERS, UPKEEP, Routes
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.produce import (
     PartitionProduceData,

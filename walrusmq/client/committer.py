@@ -1,0 +1,156 @@
+"""Commits a group member's positions: only what was handled, only to the topic that it came from, never backwards."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+
+from walrusmq.client.cluster import Backoff, Cluster
+from walrusmq.client.committed import FIRST_VERSION_WITH_IDS, send_commit
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
+from walrusmq.client.fetcher import Fetcher
+from walrusmq.client.member import JOIN_AGAIN, Member
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
+from walrusmq.client.positions import Position
+from walrusmq.protocol.error_codes import ErrorCode
+
+UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+NO_MEMBER = JOIN_AGAIN | {ErrorCode.GROUP_ID_NOT_FOUND}
+"""After these errors, the next heartbeat makes the member join again."""
+
+log = logging.getLogger("walrusmq.client")
+
+Offsets = Mapping[Position, int]
+
+
+class Committer:
+    """Sends one commit at a time, so that a retry can't overtake a later one."""
+
+    def __init__(self, cluster: Cluster, member: Member, fetcher: Fetcher) -> None:
+        self._cluster = cluster
+        self._member = member
+        self._fetcher = fetcher
+        self._turn = asyncio.Lock()
+        self._pending: set[asyncio.Future[None]] = set()
+        self._knows_ids = True
+        """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
+
+    async def commit(self, offsets: Mapping[TopicPartition, int] | None) -> None:
+        """Commit these offsets, or all that is handled. Raises BrokerError if a partition has been reassigned."""
+        positions = self._fetcher.positions
+        if offsets is None:
+            needed = {each: offset for each, offset in self._handled().items() if offset != each.committed}
+        elif lost := offsets.keys() - positions.keys():
+            raise _reassigned(min(lost))
+        else:
+            needed = {positions[where]: offset for where, offset in offsets.items()}
+        ids = {each: each.topic_id for each in needed}
+        for position, offset in needed.items():
+            position.floor = offset
+
+        def wanted() -> Offsets:
+            owned = {each: offset for each, offset in needed.items() if self._fetcher.has(each)}
+            if lost := [each.where for each in needed.keys() - owned.keys() if each.committed != needed[each]]:
+                raise _reassigned(min(lost))
+            if offsets is None:
+                return self._handled()
+            return {each: offset for each, offset in owned.items() if each.topic_id == ids[each]}
+
+        self._pending.add(done := asyncio.get_running_loop().create_future())
+        try:
+            await self._send_until_stored(wanted)
+        finally:
+            self._pending.remove(done)
+            done.set_result(None)
+
+    async def wait_for_pending(self) -> None:
+        """Wait for the calls of `commit` that are under way."""
+        if self._pending:
+            await asyncio.wait(self._pending.copy())
+
+    async def commit_automatically(self, *, retries: bool) -> None:
+        """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
+
+        def news() -> Offsets:
+            return {each: offset for each, offset in self._handled().items() if offset != each.committed}
+
+        try:
+            await (self._send_until_stored(news) if retries else self._send(news))
+        except ClientError as error:
+            if not error.is_retriable and not (isinstance(error, BrokerError) and error.code in NO_MEMBER):
+                raise
+            log.warning("group %s: %s; some records may be handled again", self._member.group, error)
+
+    def _handled(self) -> Offsets:
+        return {each: offset for each in self._fetcher.positions.values() if (offset := each.committable) is not None}
+
+    async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
+        """Retry while the group rebalances."""
+        backoff = Backoff(self._cluster.request_timeout_s)
+        while True:
+            generation = self._member.generation
+            try:
+                return await self._send(offsets)
+            except (BrokerError, ConnectError) as error:
+                code = error.code if isinstance(error, BrokerError) else None
+                is_outrun = code == ErrorCode.ILLEGAL_GENERATION and self._member.has_superseded(generation)
+                if not (error.is_retriable or code == ErrorCode.REBALANCE_IN_PROGRESS or is_outrun):
+                    raise
+                await backoff.wait("committing", error)
+
+    async def _send(self, offsets: Callable[[], Offsets]) -> None:
+        async with self._turn:
+            wanted = offsets()
+            ids = {each: each.topic_id for each in wanted}
+            for position, offset in wanted.items():
+                position.floor, position.committed = offset, None  # unknown until the coordinator has answered
+            codes = await self._send_to_their_topics(wanted, ids) if wanted else {}
+            for position, code in codes.items():
+                if not code and position.topic_id == ids[position]:
+                    position.committed = wanted[position]
+            refused = {each: code for each, code in codes.items() if code}
+            deleted = await self._deleted({each: ids[each] for each, code in refused.items() if code in UNKNOWN_TOPIC})
+            for position, code in refused.items():
+                if position not in deleted:
+                    check(code, f"committing for group {self._member.group} in {position}")
+
+    async def _send_to_their_topics(self, offsets: Offsets, ids: Mapping[Position, bytes]) -> dict[Position, int]:
+        """Commit by topic id. An older broker goes by the name, so check just before that it means the same topic."""
+        if self._knows_ids and NO_TOPIC_ID not in ids.values():
+            try:
+                return await self._ask(offsets, ids, FIRST_VERSION_WITH_IDS)
+            except ConnectError as error:
+                if error.reason != ConnectError.VERSION:
+                    raise
+                self._knows_ids = False
+        deleted = await self._deleted(ids)
+        left = {each: offset for each, offset in offsets.items() if each not in deleted}
+        return await self._ask(left, ids, None) if left else {}
+
+    async def _ask(self, offsets: Offsets, ids: Mapping[Position, bytes], version: int | None) -> dict[Position, int]:
+        member = self._member
+        if member.generation < 0:  # the broker would treat this as a commit from outside the group
+            raise _reassigned(min(each.where for each in offsets))
+        commits = {each: (each.where, ids[each], offset) for each, offset in offsets.items()}
+        codes = await send_commit(self._cluster, member.commit_request(), commits.values(), version)
+        return dict(zip(commits, codes, strict=True))
+
+    async def _deleted(self, ids: Mapping[Position, bytes]) -> set[Position]:
+        """The positions whose topics no longer exist. Their offsets went with them, so there is nothing to commit."""
+        if not ids:
+            return set()
+        names, known, deleted = {each.where.topic for each in ids}, self._cluster.metadata.topics, set[Position]()
+        codes = await self._cluster.refresh(names)
+        for position, topic_id in ids.items():
+            name, partition = position.where
+            if (topic := known.get(name)) is None:
+                if codes.get(name) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    deleted.add(position)
+            elif topic_id not in (topic.topic_id, NO_TOPIC_ID) or partition >= len(topic.leaders):
+                deleted.add(position)
+        return deleted
+
+
+def _reassigned(where: TopicPartition) -> BrokerError:
+    return BrokerError(ErrorCode.ILLEGAL_GENERATION, f"committing for {where}", "another member reads it now")

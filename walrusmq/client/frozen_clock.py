@@ -1,0 +1,35 @@
+"""Tests freeze `time.monotonic`, and with it every timer of an event loop. A call that needs one must not hang."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from types import BuiltinFunctionType
+
+from walrusmq.client.errors import Timeout
+
+ADVICE = "pass real_asyncio=True to freeze_time"
+
+
+def is_frozen(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether a test has stopped the loop's clock, as freezegun does. No timer fires then."""
+    return not isinstance(time.monotonic, BuiltinFunctionType) and loop.time() == time.monotonic() == loop.time()
+
+
+def cannot_wait(problem: object) -> Timeout:
+    """The error for a problem that can't be waited out, because the clock is frozen."""
+    error = Timeout(f"{problem}. The clock is frozen, so the client can't wait: {ADVICE}")
+    error.is_retriable = False
+    return error
+
+
+def real_time() -> float:
+    """A monotonic clock that neither freezegun nor time-machine stops."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+class RealTimeLoop(asyncio.SelectorEventLoop):
+    """A loop whose timers fire even while the clock is frozen."""
+
+    def time(self) -> float:
+        return real_time()

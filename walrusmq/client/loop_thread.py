@@ -1,0 +1,193 @@
+"""An event loop in a thread of its own, and calls into it that can't hang: the engine of the blocking clients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import os
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any, Generic, ParamSpec, TypeVar
+
+from walrusmq.client.errors import FORKED, ClientError, Closed
+from walrusmq.client.frozen_clock import RealTimeLoop
+
+WIND_DOWN_S = 5.0
+"""The wait for tasks that are still running when a loop stops. They are cancelled, and usually end at once."""
+
+log = logging.getLogger("walrusmq.client")
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class ThreadPerJob(ThreadPoolExecutor):
+    """Runs name lookups and listeners. A real pool takes no work once the program is ending, when clients close."""
+
+    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
+        future: Future[R] = Future()
+        future.set_running_or_notify_cancel()
+
+        def run() -> None:
+            try:
+                future.set_result(fn(*args, **kwargs))
+            except BaseException as error:
+                future.set_exception(error)
+
+        try:
+            threading.Thread(target=run, name="walrusmq job", daemon=True).start()
+        except RuntimeError:  # some versions of Python start no threads in an exit hook
+            run()
+        return future
+
+
+class Call(Generic[R]):
+    """One coroutine on its way through the loop. It has a plain lock, which a signal handler can't deadlock on."""
+
+    def __init__(self, work: Coroutine[Any, Any, R]) -> None:
+        self.work = work
+        self.task: asyncio.Task[R] | None = None
+        self.ended = threading.Lock()
+        self.ended.acquire()
+
+    def begin(self) -> None:
+        self.task = asyncio.create_task(self.work)
+        self.task.add_done_callback(lambda _: self.ended.release())
+
+    def abandon(self) -> None:
+        """Nobody waits for the result any more."""
+        if self.task is None:
+            self.work.close()
+        else:
+            self.task.cancel()
+            self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
+
+    @property
+    def has_result(self) -> bool:
+        task = self.task
+        return task is not None and task.done() and not task.cancelled() and task.exception() is None
+
+
+class LoopThread:
+    """A running loop. Under gevent, threads are greenlets of one real thread, so all clients there share one."""
+
+    _by_loop: dict[asyncio.AbstractEventLoop, LoopThread] = {}  # noqa: RUF012
+
+    def __init__(self, name: str) -> None:
+        self.loop: asyncio.AbstractEventLoop
+        self._pid = os.getpid()
+        self._users = 1
+        self._has_loop: Future[asyncio.AbstractEventLoop] = Future()
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._ident = 0
+        self._calls: set[Call[Any]] = set()
+        self._is_stopped = False
+
+    @classmethod
+    def open(cls, name: str) -> LoopThread:
+        """Start a loop, or join the one that runs in this real thread."""
+        new = cls(name)
+        new._thread.start()
+        running = cls._by_loop.get(new._has_loop.result())
+        if running is None:
+            raise ClientError("under gevent, a blocking client can't run beside your event loop: use walrusmq.client")
+        if running is not new:
+            if not running._users:  # it is stopping
+                running._thread.join()
+                return cls.open(name)
+            running._users += 1
+        return running
+
+    def _run(self) -> None:
+        try:
+            self._has_loop.set_result(asyncio.get_running_loop())
+            return
+        except RuntimeError:
+            self._ident = threading.get_ident()
+        try:
+            self.loop = RealTimeLoop()
+        except OSError as error:
+            self._has_loop.set_exception(error)
+            return
+        self._by_loop[self.loop] = self
+        self.loop.set_default_executor(ThreadPerJob())
+        self.loop.call_soon(self._has_loop.set_result, self.loop)
+        try:
+            self._run_until_stopped()
+        finally:
+            self._is_stopped = True
+            for call in list(self._calls):
+                if call.ended.locked():
+                    call.ended.release()
+            self.loop.close()
+            del self._by_loop[self.loop]
+
+    def _run_until_stopped(self) -> None:
+        while True:
+            try:
+                return self.loop.run_forever()
+            except (SystemExit, KeyboardInterrupt) as error:  # a task that raised it passes it on to its caller
+                log.warning("%r was raised in a client's thread", error)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this is the child of a fork. The thread has stayed in the parent, which still uses the sockets."""
+        return self._pid != os.getpid()
+
+    def check_caller(self) -> None:
+        """Raise if the loop could never answer this caller."""
+        if self.is_inherited:
+            raise Closed(FORKED)
+        if threading.get_ident() == self._ident:
+            raise ClientError(
+                "a delivery callback or a serializer can't wait for its own client, since it runs in the client's"
+                " thread: hand the work to another thread, for example through a queue"
+            )
+
+    def wait_for(self, call: Call[R], context: contextvars.Context, undo: Callable[[], None] | None = None) -> R:
+        """Run a call. If the wait is interrupted, it is cancelled; if it has a result by then, ``undo`` is called."""
+
+        def abandon() -> None:
+            if undo is not None and call.has_result:
+                undo()
+            call.abandon()
+
+        try:
+            self.check_caller()
+            self._calls.add(call)
+            if not self._is_stopped and self._send(call.begin, context):
+                call.ended.acquire()
+            if call.task is None or not call.task.done() or call.task.cancelled():
+                raise Closed("the client is closed")
+            self._calls.discard(call)
+            return call.task.result()
+        except BaseException:
+            self._calls.discard(call)
+            if self.is_inherited or not self._send(abandon, context):
+                call.work.close()
+            raise
+
+    def _send(self, callback: Callable[[], None], context: contextvars.Context | None = None) -> bool:
+        """Schedule a callback. False if the loop is closed."""
+        try:
+            self.loop.call_soon_threadsafe(callback, context=context)
+        except RuntimeError:
+            return False
+        return True
+
+    def release(self) -> None:
+        """Stop the loop, unless other clients share it."""
+
+        async def wind_down() -> None:
+            """Let a call that Ctrl-C has interrupted close its connections."""
+            if others := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.wait(others, timeout=WIND_DOWN_S)
+            await self.loop.shutdown_asyncgens()
+            self.loop.stop()
+
+        self._users -= 1
+        if not self._users and not self._is_stopped:
+            asyncio.run_coroutine_threadsafe(wind_down(), self.loop)
+            self._thread.join()

@@ -1,0 +1,170 @@
+"""Which records are in progress, and with whom. A commit covers none of them.
+
+A record is handled when the task or thread that got it asks for more, or says so. Nothing else counts: no exception,
+no cancellation, no signal and no close.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import threading
+import weakref
+from contextvars import ContextVar
+from opcode import opname
+from typing import Any, NamedTuple, TypeVar
+
+from walrusmq.client.fetcher import Fetcher
+from walrusmq.client.positions import Position
+
+LONG_CLAIM_S = 60.0
+"""A warning is logged if a record holds back commits for this long while others read on."""
+
+log = logging.getLogger("walrusmq.client")
+
+T = TypeVar("T")
+Holder = asyncio.Task[Any] | threading.Thread
+
+THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
+"""The thread on whose behalf a blocking client runs this task."""
+_PARENT: ContextVar[Holder | None] = ContextVar("parent", default=None)
+"""Who asked last in this context. A task that it starts afterwards, as `asyncio.wait_for` does, speaks for it."""
+
+
+class Claim(NamedTuple):
+    """Records that somebody still has while others read on."""
+
+    position: Position
+    warn_at: float
+
+
+class Progress:
+    """Tracks the records handed out last (`Position.hand`), and those that earlier callers still have."""
+
+    def __init__(self, fetcher: Fetcher) -> None:
+        self.position: Position | None = None
+        """Where the last records came from."""
+        self.advanced = asyncio.Event()
+        """Set whenever records stop being in progress."""
+        self._fetcher = fetcher
+        self._holder: Holder | None = None
+        self._has_left_loop = False
+        self._claims: dict[Holder, Claim] = {}
+        self._loops: set[weakref.ref[Any]] = set()
+
+    def begin(self, position: Position) -> None:
+        """The caller is about to get records from this position."""
+        self._take_over()
+        self.position = position
+
+    def finish(self) -> None:
+        """The caller has handled its records."""
+        self._take_over()
+        self._finish_last()
+        if self._claims:
+            self._settle_claims()
+        if _PARENT.get() is not self._holder:
+            _PARENT.set(self._holder)
+
+    def finish_concurrent(self, position: Position, offset: int) -> None:
+        """One of the records that `Position.begin` has marked is handled."""
+        position.finish(offset)
+        if not position.is_in_progress:
+            self._fetcher.look_at(position)
+            self.advanced.set()
+
+    def _finish_last(self) -> None:
+        position, self._has_left_loop = self.position, False
+        if position is not None:
+            position.hand = 0
+            if not position.is_amid_batch:
+                self.position = None
+                self._fetcher.look_at(position)
+        self.advanced.set()
+
+    def _take_over(self) -> None:
+        """Make the caller the holder. The records of another one stay in progress."""
+        caller = current_holder()
+        if caller is self._holder:
+            return
+        position, holder = self.position, self._holder
+        if position is not None and holder is not None and position.hand:
+            position.claim(holder)
+            self._claims[holder] = Claim(position, asyncio.get_running_loop().time() + LONG_CLAIM_S)
+        self._finish_last()
+        self._holder = caller
+
+    def _settle_claims(self) -> None:
+        """End the caller's claims, and those of tasks and threads that have ended."""
+        for holder, (position, _) in list(self._claims.items()):
+            has_failed = _has_failed(holder)
+            if has_failed or holder in (self._holder, _PARENT.get()) or _has_ended(holder):
+                del self._claims[holder]
+                if has_failed and holder in position.claims:
+                    self.rewind(position)
+                position.claims.pop(holder, None)
+                self._fetcher.look_at(position)
+
+    def give_back(self, holder: Holder) -> None:
+        """The records handed out last to ``holder`` never reached it. They come next."""
+        claim = self._claims.pop(holder, None)
+        if position := (claim.position if claim else self.position if holder is self._holder else None):
+            self.rewind(position)
+
+    def rewind(self, position: Position) -> None:
+        """Go back to the first record that is in progress."""
+        if position.is_in_progress:
+            position.move(position.finished)
+            self._fetcher.look_at(position)
+            self.advanced.set()
+
+    def watch(self, iterator: T, holder: Holder | None) -> T:
+        """Notice if ``holder`` leaves its loop over this iterator with ``break`` or ``return``.
+
+        Python doesn't tell an iterator why a loop has ended, but it drops the iterator at once. After ``break`` and
+        ``return``, an instruction of its own does that. After an exception, the loop's frame is still at the
+        instruction that raised. In every doubtful case the record stays in progress.
+        """
+
+        def dropped(reference: weakref.ref[Any]) -> None:
+            self._loops.discard(reference)
+            frame = sys._getframe().f_back
+            if holder is not None and holder is self._holder and frame is not None and frame.f_lasti >= 0:
+                self._has_left_loop = opname[frame.f_code.co_code[frame.f_lasti]] in ("POP_TOP", "POP_ITER")
+
+        self._loops.add(weakref.ref(iterator, dropped))
+        return iterator
+
+    def finish_loop(self) -> None:
+        """A ``with`` block has ended without an exception. If the loop in it did too, its last record is handled."""
+        holder = self._holder
+        if self._has_left_loop and not (isinstance(holder, asyncio.Task) and holder.cancelling()):
+            self._finish_last()
+
+    def warn_of_long_claims(self) -> None:
+        """Say which records have held back commits for long."""
+        now = asyncio.get_running_loop().time()
+        for holder, (position, warn_at) in self._claims.items():
+            if now >= warn_at and holder in position.claims:
+                self._claims[holder] = Claim(position, float("inf"))
+                log.warning(
+                    "commits of %s stay at offset %d until %r, which got that record, asks for more or calls commit()",
+                    *(position, position.claims[holder], holder),
+                )
+
+
+def current_holder() -> Holder | None:
+    """The task or thread that is calling. None outside an event loop."""
+    try:
+        return THREAD.get() or asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
+def _has_ended(holder: Holder) -> bool:
+    return holder.done() if isinstance(holder, asyncio.Task) else not holder.is_alive()
+
+
+def _has_failed(holder: Holder) -> bool:
+    return isinstance(holder, asyncio.Task) and holder.done() and (holder.cancelled() or holder.exception() is not None)

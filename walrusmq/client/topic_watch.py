@@ -1,0 +1,74 @@
+"""Notices when the topics of a consumer gain partitions, or are deleted and created again."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterable
+
+from walrusmq.client.cluster import Cluster
+from walrusmq.client.errors import ClientError
+from walrusmq.client.fetcher import Fetcher
+from walrusmq.client.metadata import NO_TOPIC_ID
+
+METADATA_AGE_S = 30.0
+"""How often a consumer looks for new partitions."""
+MISSING_TOPIC_S = 0.5
+"""How often it looks while one of its topics doesn't exist."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class TopicWatch:
+    """Counts the partitions of some topics. It never creates one."""
+
+    def __init__(self, cluster: Cluster, fetcher: Fetcher) -> None:
+        self.counts: dict[str, int] = {}
+        """A deleted topic keeps its last count, since it may be back soon. One that was never seen has 0."""
+        self.on_change: Callable[[], None] | None = None
+        """Called when a count has changed."""
+        self._cluster = cluster
+        self._fetcher = fetcher
+        self._ids: dict[str, bytes] = {}
+
+    def follow(self, topics: Iterable[str]) -> None:
+        """Watch exactly these topics, starting from what the metadata says now."""
+        self.counts, self._ids = dict.fromkeys(topics, 0), {}
+        self._count()
+        if not all(self.counts.values()):
+            self._fetcher.topics_changed.set()
+
+    async def refresh(self) -> None:
+        """Ask for the topics now, and act on what has changed. Raises a ClientError."""
+        positions = self._fetcher.positions
+        await self._cluster.refresh(self.counts.keys() | {where.topic for where in positions})
+        for position in filter(self._fetcher.is_outdated, positions.values()):
+            self._fetcher.look_at(position)
+        if self._count() and self.on_change is not None:
+            self.on_change()
+
+    def _count(self) -> bool:
+        """Whether a count has changed. Only a new topic can have fewer partitions; else the node that answered lags."""
+        before = self.counts.copy()
+        for name, count in before.items():
+            if (topic := self._cluster.metadata.topics.get(name)) is not None:
+                is_same = self._ids.get(name) == topic.topic_id != NO_TOPIC_ID
+                self.counts[name] = max(len(topic.leaders), count if is_same else 0)
+                self._ids[name] = topic.topic_id
+        return self.counts != before
+
+    async def run(self) -> None:
+        """Refresh periodically, and whenever the fetcher suspects a change."""
+        is_complete = True
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(METADATA_AGE_S if is_complete else MISSING_TOPIC_S):
+                    await self._fetcher.topics_changed.wait()
+            self._fetcher.topics_changed.clear()
+            try:
+                await self.refresh()
+                is_complete = self.counts.keys() <= self._cluster.metadata.topics.keys()
+            except ClientError as error:  # if that matters, fetches fail too, and are reported
+                log.info("can't look for new partitions: %s", error)
+                is_complete = False
