@@ -10,8 +10,9 @@ from operator import itemgetter
 from typing import Any
 
 from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synonym, node_synonyms
-from walrusmq.broker.settings.node_settings import SETTINGS, Settings
+from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import TopicConfig
+from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
 from walrusmq.broker.settings.value_types import (
     CODECS,
     COMPRESSION_TYPE,
@@ -177,6 +178,24 @@ def find_topic_config(name: str) -> TopicConfig | None:
 
         config = TOPIC_CONFIGS_WITHOUT_EFFECT.get(name)
     return config
+
+
+def plain_config(name: str, text: str) -> str:
+    """Kafka's plain form of a value of the topic or broker config with this name: ``7d`` becomes ``604800000``.
+
+    Unknown names, unknown words and bounds are left for the broker to judge. Raises ValueError, with a message for
+    the user, if a duration or size can't be read.
+    """
+    try:
+        value_type = (find_topic_config(name) or find_setting(name)).type
+    except KeyError:
+        if unit_of(name) is None:
+            return text
+        value_type = Integer(0)
+    try:
+        return plain_text(name, value_type, text)
+    except WrongValue as error:
+        raise ValueError(f"{name} can't be {text[:MAX_QUANTITY_CHARACTERS]!r}: {error}") from None
 
 
 def validate(name: str, value: str | None) -> None:

@@ -114,27 +114,6 @@ def parse_boolean(text: str) -> bool:
         raise ValueError(f"{text[:MAX_QUANTITY_CHARACTERS]!r} isn't true or false") from None
 
 
-def plain_config(name: str, text: str) -> str:
-    """Kafka's plain form of a value of the topic or broker config with this name: ``7d`` becomes ``604800000``.
-
-    Unknown names, unknown words and bounds are left for the broker to judge. Raises ValueError, with a message for
-    the user, if a duration or size can't be read.
-    """
-    from walrusmq.broker.settings.node_settings import find_setting
-    from walrusmq.broker.settings.topic_configs import find_topic_config
-
-    try:
-        value_type = (find_topic_config(name) or find_setting(name)).type
-    except KeyError:
-        if unit_of(name) is None:
-            return text
-        value_type = Integer(0)
-    try:
-        return plain_text(name, value_type, text)
-    except WrongValue as error:
-        raise ValueError(f"{name} can't be {text[:MAX_QUANTITY_CHARACTERS]!r}: {error}") from None
-
-
 def plain_text(name: str, value_type: ValueType, text: str) -> str:
     """The form that ``value_type`` parses. Text that isn't understood stays as it is. Raises WrongValue."""
     word = text.strip().lower()

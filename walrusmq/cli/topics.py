@@ -34,7 +34,7 @@ def _configs(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> dic
 
 def plain_value(name: str, text: str) -> str:
     """A setting's value in the form that every broker takes: ``7d`` becomes a number. Raises UsageError."""
-    from walrusmq.broker.settings.typed_values import plain_config
+    from walrusmq.broker.settings.topic_configs import plain_config
 
     try:
         return plain_config(name, text)

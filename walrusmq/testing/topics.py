@@ -9,7 +9,7 @@ from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner, is_internal
 from walrusmq.broker.settings.sources import SettingError, as_text
-from walrusmq.broker.settings.typed_values import plain_config
+from walrusmq.broker.settings.topic_configs import plain_config
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig

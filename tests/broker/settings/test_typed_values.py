@@ -2,7 +2,8 @@
 
 import pytest
 
-from walrusmq.broker.settings.typed_values import parse_boolean, parse_duration, parse_number, parse_size, plain_config
+from walrusmq.broker.settings.topic_configs import plain_config
+from walrusmq.broker.settings.typed_values import parse_boolean, parse_duration, parse_number, parse_size
 
 
 @pytest.mark.parametrize(
