@@ -16,6 +16,8 @@ from pathlib import Path
 
 from walrusmq.saved_text import decode
 from walrusmq.segments.files import Files
+from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored
+from walrusmq.segments.stamps import STAMP_FILE
 
 #: The format that this version writes, and the newest that it reads.
 FORMAT_VERSION = 1
@@ -30,6 +32,8 @@ IDENTITY_NAME = "node.json"
 NEW_IDENTITY_NAME = IDENTITY_NAME + ".new"
 #: Folders that exist only after a node has run here.
 DATA_NAMES = ("metadata", "topics")
+#: The first release wrote none of these, and every later one does.
+LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
 HARMLESS_NAMES = frozenset({LOCK_NAME, NEW_IDENTITY_NAME, "lost+found"})
@@ -75,12 +79,15 @@ class Identity:
     cluster_id: str
     has_joined: bool = False
     """Whether the node joined a cluster that others had founded."""
+    has_zero_epochs: bool = False
+    """Whether the cluster came straight from the first release. See `ClusterImage.has_zero_epochs`."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
     def take(self, found: Identity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
         self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
+        self.has_zero_epochs = found.has_zero_epochs
 
 
 class DataFolder:
@@ -90,6 +97,8 @@ class DataFolder:
         self.path = Path(os.path.abspath(path))
         self._files = files
         self._lock_fd: int | None = None
+        self._had_lock = False
+        self.stamps = FolderStamps(files, str(self.path))
 
     def open(self, node_id: int | None, cluster_id: str | None, *, may_found: bool = True) -> Identity | None:
         """Create the folder if needed, lock it, and return its identity.
@@ -101,6 +110,7 @@ class DataFolder:
         try:
             self._make()
             self._refuse_foreign()
+            self._had_lock = (self.path / LOCK_NAME).exists()
             self._lock()
             identity = stored = self._read_identity()
             if stored is None and may_found:
@@ -112,6 +122,7 @@ class DataFolder:
             elif stored is not None:
                 self._compare("node.id", stored.node_id, node_id)
                 self._compare("cluster.id", stored.cluster_id, cluster_id)
+                self._note_first_release(stored)
         except OSError as error:
             self.close()
             raise DataFolderError(
@@ -122,6 +133,19 @@ class DataFolder:
             self.close()
             raise
         return identity
+
+    def _note_first_release(self, identity: Identity) -> None:
+        """Record that the first release has used the folder last, before this one's files hide that."""
+        files, metadata = self._files, str(self.path / "metadata")
+        if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
+            return
+        if files.exists(metadata) and files.listdir(metadata):
+            identity.has_zero_epochs = True
+            self._write_identity(identity)
+
+    def find_restored(self) -> Restored:
+        """Which parts of the open folder are copies. Raises OSError."""
+        return self.stamps.check(had_lock=self._had_lock)
 
     def keep(self, identity: Identity) -> None:
         """Store this node's identity in a new folder. Raises DataFolderError."""
@@ -202,6 +226,8 @@ class DataFolder:
         }  # fmt: skip
         if identity.has_joined:
             stored["has_joined"] = True
+        if identity.has_zero_epochs:
+            stored["has_zero_epochs"] = True
         content = json.dumps(stored).encode()
         fd = self._files.open(aside, create=True)
         try:
@@ -266,4 +292,4 @@ def _parse_identity(content: bytes, path: str) -> Identity:
             f"{path} is damaged: it should be a JSON object with format_version, node_id and cluster_id; "
             f"restore it, or give this node another data.dir"
         )
-    return Identity(node_id, cluster_id, has_joined=stored.get("has_joined") is True)
+    return Identity(node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True)

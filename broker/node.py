@@ -17,6 +17,7 @@ from walrusmq.broker.data_folder import DataFolder, Identity, MetadataMissing
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
+from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -32,7 +33,7 @@ from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.partitions.cleaner import Cleaner
 from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.found_segments import record_found_segments
+from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.hand_overs import HandOvers
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -47,7 +48,7 @@ from walrusmq.broker.runtime.clock import Clock, SystemClock
 from walrusmq.broker.runtime.life import Life
 from walrusmq.broker.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.broker.runtime.sockets import naming_setting
-from walrusmq.broker.runtime.tasks import SharedWork
+from walrusmq.broker.runtime.tasks import SharedWork, Tasks
 from walrusmq.broker.runtime.turns import Steps, Turns
 from walrusmq.broker.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
@@ -72,6 +73,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.decommission import Decommission
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.settings.node_settings import Settings
+    from walrusmq.segments.folder_use import Restored
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -256,7 +258,7 @@ class Node:
         else:
             self.me.take(identity)
             await self.cluster.listen()
-        await self._open_logs()
+        restored = await self._open_logs()
         self._refuse_missing_metadata()
         with naming_setting("listen", settings.listen):
             self.listen_address = self.listener.bind(settings.listen.host, settings.listen.port)
@@ -269,9 +271,10 @@ class Node:
         await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
         self.take_changed_settings()
-        await record_found_segments(self.me, self.image, self.proposer, self.store, self.settings)
-        self.led.open_all()
-        self._opened.push_async_callback(self.led.stop)
+        feature_levels = FeatureLevels(self.image, self.proposer)
+        await feature_levels.start()
+        self._opened.push_async_callback(feature_levels.stop)
+        await self._open_partitions(restored)
         self._has_opened = True
         self.image.subscribe(self._follow_settings)
         self.image.subscribe(self.led.follow)
@@ -292,6 +295,19 @@ class Node:
         for listener in self._listeners:
             await listener.accept()
         self.life.is_serving = True
+
+    async def _open_partitions(self, restored: Restored) -> None:
+        repair = StartupRepair(self.me, self.image, self.proposer, self.store, self.settings, self.clock)
+        await repair.run(restored)
+        if any(restored):
+            self._folder.stamps.renew()
+        self._opened.push_async_callback(self.store.background.run, self._folder.stamps.renew)
+        self.led.open_all()
+        self._opened.push_async_callback(self.led.stop)
+        if repair.lacks_floors:
+            tasks = Tasks(logger)
+            tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
+            self._opened.push_async_callback(tasks.end)
 
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
@@ -460,9 +476,12 @@ class Node:
                 "its topics folder away to start empty"
             )
 
-    async def _open_logs(self) -> None:
+    async def _open_logs(self) -> Restored:
+        restored = self._folder.find_restored()
+        self.image.has_zero_epochs = self.me.has_zero_epochs
+        self.led.is_starting = True
         self.store.node_id = self.me.node_id
-        self.store.start()
+        self.store.start(is_restored=any(restored))
         self._opened.push_async_callback(self.store.stop)
         self._opened.push_async_callback(self.remote_reads.stop)
         self._opened.push_async_callback(self.hand_overs.finish)
@@ -486,6 +505,7 @@ class Node:
         await self.log.start()
         await self.cluster.find_members()
         self.take_changed_settings()
+        return restored
 
     def _follow_settings(self, index: int, command: Any, result: Any) -> None:
         """Apply settings that were changed for this node or for all."""

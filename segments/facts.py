@@ -1,8 +1,8 @@
 """What the cluster image knows about a partition's segments: the chain's facts, as RolloverSegment recorded them.
 
 Leader epochs here are the ones that clients see. An epoch is usually one less than the id of its first segment, so a
-new topic begins with epoch 0, as in Kafka. Once any topic has been deleted, new topics begin higher. Segment ids begin
-at 1. `members` are the nodes that hold the segment.
+new topic begins with epoch 0, as in Kafka. A topic whose name has been in use begins higher, and a restore skips many
+epochs. Segment ids begin at 1. `members` are the nodes that hold the segment.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ import errno
 import os
 import stat
 import sys
+from struct import Struct
 from typing import Protocol
 
 OPEN_FLAGS = os.O_RDWR | os.O_CLOEXEC
@@ -16,6 +17,9 @@ FILE_MODE = 0o644
 FOLDER_MODE = 0o755
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
 """Linux only."""
+AT_FDCWD, STATX_BTIME, STATX_BYTES = -100, 0x800, 256
+STATX_BIRTH = Struct("=I76xqI")
+"""From Linux's statx(2), which Python lacks: the mask of known fields, and the time of creation."""
 NOT_SUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 
 Buffer = bytes | bytearray | memoryview
@@ -87,7 +91,7 @@ class Files(Protocol):
         ...
 
     def folder_id(self, path: str, /) -> int:
-        """An id that distinguishes a folder from a copy of it."""
+        """An id that distinguishes a folder or a file from a copy of it. Its lowest 64 bits are the inode number."""
         ...
 
     def boot_id(self) -> str:
@@ -113,6 +117,23 @@ if sys.platform == "darwin":
 
 
 _sync_data = _sync if sys.platform == "darwin" else getattr(os, "fdatasync", _sync)
+
+
+def _created_ns(path: str) -> int:
+    """When a file was created, which no copy keeps and no `chown` changes. 0 if the system doesn't say."""
+    if sys.platform != "linux":
+        return int(getattr(os.stat(path), "st_birthtime", 0) * 1e9)
+    try:
+        import ctypes
+
+        statx = ctypes.CDLL(None).statx
+    except (ImportError, AttributeError, OSError):
+        return 0
+    found = ctypes.create_string_buffer(STATX_BYTES)
+    if statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, found):
+        return 0
+    known, seconds, nanoseconds = STATX_BIRTH.unpack_from(found.raw)
+    return int(seconds * 10**9 + nanoseconds) if known & STATX_BTIME else 0
 
 
 class OsFiles:
@@ -182,7 +203,8 @@ class OsFiles:
         os.rmdir(path)
 
     def folder_id(self, path: str, /) -> int:
-        return os.stat(path).st_ino
+        # a copy often gets the inode number of the deleted original
+        return _created_ns(path) << 64 | os.stat(path).st_ino
 
     def boot_id(self) -> str:
         try:

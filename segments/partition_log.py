@@ -19,6 +19,7 @@ from walrusmq.protocol.errors import (
     UnknownLeaderEpoch,
 )
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.batch import encode_batch
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment, place_of
@@ -126,6 +127,8 @@ class PartitionLog(ABC):
                     )
                 except OffsetInGap:
                     offset = self.log.facts.first_offset
+                    if offset == self.high_watermark:  # an empty batch takes readers across the gap, to the end
+                        return encode_batch([], base_offset=offset - 1, leader_epoch=self.leader_epoch)
             return self._read_open(offset, max_bytes, minimum_one) if offset < self.high_watermark else None
         except OSError as error:
             raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error

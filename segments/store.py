@@ -13,6 +13,7 @@ from walrusmq.segments.chain import Chain
 from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
 from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, is_taken_over
 from walrusmq.segments.files import Files
+from walrusmq.segments.folder_use import TOPICS_FOLDER, note_use
 from walrusmq.segments.held_segments import HeldSegment, HeldSegments, Stretch
 from walrusmq.segments.log.checkpoint import Points, TrustedPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
@@ -29,19 +30,16 @@ from walrusmq.segments.log.producers import (
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
-from walrusmq.segments.log.small_files import read_whole, write_whole
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.shared import Clock, Shared
 from walrusmq.segments.slow_writes import SlowWrites
+from walrusmq.segments.stamps import STAMP_FILES
 from walrusmq.segments.stopwatch import perf_counter
-from walrusmq.segments.unrecorded import FoundSegments, next_unrecorded
+from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.segments")
 
-TOPICS_FOLDER = "topics"
-USE_FILE = "segments.use"
-"""Records the boot id and folder id of the data folder's last use."""
 STOP_REMOVALS_S = 0.5
 """How long a stop keeps removing the folders of deleted topics. The next start removes the rest."""
 
@@ -76,8 +74,7 @@ class SegmentStore:
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._has_lost_power = True
-        self._is_copy = False
-        """Whether the folder is a copy, such as a restored backup: clients may have seen more than it has."""
+        self._is_restored = False
         self._found: set[str] = set()
         self._received: set[tuple[bytes, int, int]] = set()
         """Segments whose files other nodes have sent since the start: the cluster image may not name this node yet."""
@@ -85,14 +82,18 @@ class SegmentStore:
         self._clean_points: Points = {}
         self._removes_until_s = float("inf")
 
-    def start(self) -> None:
-        """Scan the data folder, and remove the clean marker. Raises OSError."""
+    def start(self, *, is_restored: bool = False) -> None:
+        """Scan the data folder, and remove the clean marker, which a restored folder can't trust. Raises OSError."""
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
         self._clean_points = take_marker(self.files, self.folder)
-        self._found = set(self.files.listdir(self._topics_folder)) - {SET_ASIDE}
+        self._found = set(self.files.listdir(self._topics_folder)) - {SET_ASIDE, *STAMP_FILES}
         self._was_set_aside = set(names_set_aside(self.files, self._topics_folder))
-        self._note_use()
+        self._has_lost_power = note_use(self.files, self.folder)
+        self._is_restored = is_restored
+        if is_restored:
+            self._clean_points.clear()
+            self._forget_compactions()
         if self._found:
             self.files.sync_folder(self._topics_folder)
 
@@ -158,14 +159,12 @@ class SegmentStore:
         """Open a partition as the cluster image knows it, and recover what the last stop left. Raises OSError."""
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
-        folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
-        name = folder_name(topic_id, index)
-        if name in self._was_set_aside and name not in self._found:
-            self._take_back(name, topic)
-        folder.is_made = folder.is_durable = name in self._found
+        folder = self._own_folder(topic, topic_id, index)
         log = self.shared.make_log(folder, open_segment)
         producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
-        if is_taken_over(sealed, open_segment):
+        if self._is_restored and key not in self._clean_points:  # else another node has offered the segment since
+            producers.restored_offset = open_segment.first_offset
+        elif is_taken_over(sealed, open_segment):
             producers.await_hand_over(self.shared.clock.now_ms())
         point = self._clean_points.pop(key, None)
         recovery = None
@@ -173,8 +172,11 @@ class SegmentStore:
             log.resume(point)
             recovery = Recovery(was_clean=True)
         elif folder.is_made:
-            point = None
             recovery = self._recover(log, producers, sealed, config)
+            if point is not None and point.is_about(open_segment) and log.end_offset < point.end_offset:
+                log.skip_to(point.end_offset)  # the log is an older copy
+                recovery.needs_rollover = True
+            point = None
         log.skip_to(log_start_offset)
         is_suspect = recovery is not None and not recovery.was_clean and config.effective_durability is Durability.NEVER
         chain = Chain(sealed, partial(self.shared.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
@@ -185,26 +187,23 @@ class SegmentStore:
         return partition
 
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
-        """Whether `unrecorded` must be called. After a clean stop, only if compaction may have replaced logs."""
+        """Whether `found_segments` must be asked. After a clean stop, only if compaction may have replaced logs."""
         point = self._clean_points.get((topic_id, index))
         was_clean = point is not None and point.is_about(segment)
-        return folder_name(topic_id, index) in self._found and (is_compacted or not was_clean)
+        return self.has_files(topic_id, index) and (is_compacted or not was_clean)
 
-    async def unrecorded(
-        self, topic: str, topic_id: bytes, index: int, sealed: Sequence[SealedSegment], open_segment: OpenSegment
-    ) -> SealedSegment | None:
-        """The next segment to record in the metadata before the partition is opened, or None.
+    def found_segments(self, topic: str, topic_id: bytes, index: int) -> FoundSegments:
+        """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
+        folder, shared = self._own_folder(topic, topic_id, index), self.shared
+        return FoundSegments(self.files, shared.handles, folder, shared.clock.now_ms(), self.holds)
 
-        It is the open one if others follow it in the folder, or a sealed one that is there in another generation.
-        Raises OSError.
-        """
+    def _own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
-        held = [facts for facts in sealed if self.holds(facts)]
-        found = next_unrecorded(self.files, folder, held, open_segment)
-        if found is None:
-            return None
-        segments = FoundSegments(self.files, self.shared.handles, self.shared.clock.now_ms())
-        return await self.background.run(partial(segments.facts, folder, list(sealed), found))
+        name = folder_name(topic_id, index)
+        if name in self._was_set_aside and name not in self._found:
+            self._take_back(name, topic)
+        folder.is_made = folder.is_durable = name in self._found
+        return folder
 
     def holds(self, segment: SealedSegment) -> bool:
         """Whether the segment's files are here."""
@@ -375,20 +374,6 @@ class SegmentStore:
     def _make_held_log(self, held: HeldSegment) -> SealedLog:
         return self.shared.make_sealed_log(self._folder(held), held.facts)
 
-    def _note_use(self) -> None:
-        """Find out what has happened to the folder since it was last used, and note this use. Raises OSError."""
-        path, boot_id = f"{self.folder}/{USE_FILE}", self.files.boot_id()
-        use = f"{boot_id} {self.files.folder_id(self._topics_folder)}"
-        last_use = (read_whole(self.files, path) or b"").decode(errors="replace")
-        self._has_lost_power = not boot_id or last_use.partition(" ")[0] != boot_id
-        self._is_copy = bool(self._found) and last_use.partition(" ")[2] != use.partition(" ")[2]
-        if self._is_copy:
-            logger.warning("%s is a copy: each partition begins a new leader epoch", self._topics_folder)
-            self._clean_points.clear()
-            self._forget_compactions()
-        if use != last_use:
-            write_whole(self.files, path, use.encode())
-
     def _forget_compactions(self) -> None:
         """Make compaction start over in every log. Raises OSError.
 
@@ -402,6 +387,8 @@ class SegmentStore:
 
     def _set_aside(self, name: str) -> None:
         path = set_aside(self.files, self._topics_folder, name)
+        self._found.discard(name)
+        self._was_set_aside.discard(name)
         logger.error(
             "the metadata doesn't know the topic of %s/%s: its records are kept in %s. If metadata/ is an older copy,"
             " put the latest one back and start again; if nobody needs the topic, delete that folder",
@@ -446,7 +433,7 @@ class SegmentStore:
         log.folder.remove_leftovers(sealed, log.facts.id, self.holds)
         recovery = scan.recovery
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
-        recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost or self._is_copy
+        recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
         if recovery.scanned_bytes or recovery.rebuilt:
             logger.log(
                 logging.WARNING if recovery.cut_bytes or recovery.damaged_bytes or recovery.rebuilt else logging.INFO,

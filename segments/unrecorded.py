@@ -6,13 +6,14 @@ segments were sealed or compacted after the metadata was saved. The files have t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
-from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
-from walrusmq.segments.facts import OpenSegment, SealedSegment
+from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, place_of
 from walrusmq.segments.files import Files
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
@@ -21,74 +22,85 @@ from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.sealing import finish, max_timestamp_offset
 
+logger = logging.getLogger("walrusmq.segments")
+
 MAX_UNRECORDED = 10_000
 """The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
 
 
-class Unrecorded(NamedTuple):
-    """The next correction to a partition's metadata."""
-
-    segment: SealedSegment | OpenSegment
-    """The segment in the metadata: either sealed with a missing generation, or open although later ones exist."""
-    generation: int
-    """The generation on disk."""
-
-
-def next_unrecorded(
-    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], open_segment: OpenSegment
-) -> Unrecorded | None:
-    """Compare a folder with the metadata's chain. Returns None if they match. Raises OSError."""
-    generations: dict[int, list[int]] = {}
-    for segment_id, generation in folder.logs():
-        if _begins_with_batch(files, folder.file(segment_id, LOG, generation)):
-            generations.setdefault(segment_id, []).append(generation)
-    for facts in sealed:
-        found = generations.get(facts.id)
-        if found and facts.size_bytes and facts.generation not in found:
-            # the oldest generation has every record of later ones, and was completely written
-            return Unrecorded(facts, min(found))
-    own = min(generations.get(open_segment.id, ()), default=0)
-    if own or any(open_segment.id < each <= open_segment.id + MAX_UNRECORDED for each in generations):
-        return Unrecorded(open_segment, own)
-    return None
-
-
-def _begins_with_batch(files: Files, path: str) -> bool:
-    fd = files.open(path)
-    try:
-        data = files.pread(fd, HEADER_BYTES, 0)
-    finally:
-        files.close(fd)
-    if len(data) < HEADER_BYTES:
-        return False
-    header = parse_header(data)
-    return header.magic == CURRENT_MAGIC and header.batch_length >= MIN_BATCH_LENGTH
-
-
 class FoundSegments:
-    """Finds the facts of segments from their files. Its calls take long: they are made on the file thread."""
+    """The logs in one partition's folder. Calls that raise OSError take long: they are made on the file thread."""
 
-    def __init__(self, files: Files, handles: HandlePool, now_ms: int) -> None:
+    def __init__(
+        self, files: Files, handles: HandlePool, folder: PartitionFolder, now_ms: int,
+        holds: Callable[[SealedSegment], bool],
+    ) -> None:  # fmt: skip
         self._files = files
         self._handles = handles
+        self._folder = folder
         self._now_ms = now_ms
+        self._holds = holds
+        self._generations: dict[int, list[int]] = {}
+        """The generations of each segment that has a log."""
+        self._later: deque[tuple[int, BatchHeader]] = deque()
+        """The id and the first batch of each segment after the open one."""
 
-    def facts(self, folder: PartitionFolder, sealed: Sequence[SealedSegment], found: Unrecorded) -> SealedSegment:
-        """The facts to record for a segment. `sealed` is the chain before it. Raises OSError."""
-        segment = found.segment
-        if isinstance(segment, OpenSegment):
-            if found.generation:
-                folder.rename_log(segment.id, found.generation, 0)
-            log, producers = self._scan(folder, segment, 0, sealed)
-            return finish(self._files, log, None, producers.snapshot(self._now_ms))[0]
-        generation = found.generation
+    def look(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
+        """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
+        recorded = {(opened.id, 0), *((facts.id, facts.generation) for facts in sealed)}
+        for log in sorted(self._folder.logs() if self._folder.is_made else ()):
+            header = None if log in recorded else self._first_batch(*log)
+            if log in recorded or header is not None:
+                generations = self._generations.setdefault(log[0], [])
+                if header is not None and not generations and opened.id < log[0] <= opened.id + MAX_UNRECORDED:
+                    self._later.append((log[0], header))
+                generations.append(log[1])
+        return [
+            facts
+            for facts in sealed
+            if facts.size_bytes
+            and self._holds(facts)
+            and facts.generation not in self._generations.get(facts.id, [facts.generation])
+        ]
+
+    def has_log(self, segment_id: int) -> bool:
+        """Whether the segment has records here."""
+        return segment_id in self._generations
+
+    def was_sealed(self, opened: OpenSegment) -> bool:
+        """Whether the files show that the metadata's open segment was sealed."""
+        return self.first_batch_after(opened.id) is not None or min(self._generations.get(opened.id, [0])) > 0
+
+    def first_batch_after(self, segment_id: int) -> BatchHeader | None:
+        """The first batch of the later segments. Ask in the order of the ids."""
+        while self._later and self._later[0][0] <= segment_id:
+            self._later.popleft()
+        return self._later[0][1] if self._later else None
+
+    def seal(self, sealed: Sequence[SealedSegment], opened: OpenSegment, min_end_offset: int) -> SealedSegment:
+        """Seal the open segment where its log ends, or else at `min_end_offset`. Raises OSError."""
+        if not self._folder.is_made:
+            return SealedSegment(
+                opened.id, opened.leader, opened.leader_epoch, opened.first_offset,
+                max(opened.first_offset, min_end_offset), 0, NO_TIMESTAMP, NO_TIMESTAMP, opened.members,
+            )  # fmt: skip
+        # the oldest generation has every record of later ones, and was completely written
+        if generation := min(self._generations.get(opened.id, [0])):
+            self._folder.rename_log(opened.id, generation, 0)
+            self._generations[opened.id] = [0]
+        log, producers = self._scan(opened, 0, sealed)
+        log.skip_to(min_end_offset)
+        return finish(self._files, log, None, producers.snapshot(self._now_ms))[0]
+
+    def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
+        """The facts of the generation that is here, for a segment that `look` has returned. Raises OSError."""
+        generation = found = min(self._generations[segment.id])
         if generation < segment.generation:  # the next one to be recorded must have a greater number
             generation = segment.generation + 1
-            folder.rename_log(segment.id, found.generation, generation)
-        folder.remove_file(segment.id, CHECKPOINT)
+            self._folder.rename_log(segment.id, found, generation)
+        self._folder.remove_file(segment.id, CHECKPOINT)
         opened = OpenSegment(segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.members)
-        before = [facts for facts in sealed if facts.id < segment.id]
-        log, _ = self._scan(folder, opened, generation, before)
+        log, _ = self._scan(opened, generation, sealed[: place_of(sealed, segment.id)])
         return replace(
             segment,
             generation=generation,
@@ -97,10 +109,33 @@ class FoundSegments:
             max_timestamp_offset=max_timestamp_offset(self._files, log),
         )
 
+    def set_aside_given_up(self, sealed: Sequence[SealedSegment], opened: OpenSegment, log_start_offset: int) -> None:
+        """Keep the logs that an earlier start gave up as lost. Not for compacted topics. Raises OSError."""
+        for segment_id, generations in self._generations.items():
+            if segment_id >= opened.id or place_of(sealed, segment_id) is not None:
+                continue
+            header = self._first_batch(segment_id, generations[0])
+            if header is not None and header.base_offset >= log_start_offset:
+                path = self._folder.file(segment_id, LOG, generations[0])
+                kept_path = self._folder.path_aside(path)
+                self._files.replace(path, kept_path)
+                logger.error("the metadata doesn't know %s (%s): it is kept as %s", path, self._folder.topic, kept_path)
+
+    def _first_batch(self, segment_id: int, generation: int) -> BatchHeader | None:
+        fd = self._files.open(self._folder.file(segment_id, LOG, generation))
+        try:
+            data = self._files.pread(fd, HEADER_BYTES, 0)
+        finally:
+            self._files.close(fd)
+        if len(data) < HEADER_BYTES:
+            return None
+        header = parse_header(data)
+        return header if header.magic == CURRENT_MAGIC and header.batch_length >= MIN_BATCH_LENGTH else None
+
     def _scan(
-        self, folder: PartitionFolder, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
+        self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
     ) -> tuple[OpenLog, Producers]:
-        file = LogFile(self._handles, folder.file(segment.id, LOG, generation))
-        log, producers = OpenLog(segment, folder, file, self._files), Producers()
+        file = LogFile(self._handles, self._folder.file(segment.id, LOG, generation))
+        log, producers = OpenLog(segment, self._folder, file, self._files), Producers()
         LogRecovery(self._files, log, producers, sealed, self._now_ms).scan()
         return log, producers

@@ -166,6 +166,7 @@ class Admission:
             error_code=code,
             error_message=message,
             cluster_id=self._me.cluster_id,
+            has_zero_epochs=self._image.has_zero_epochs,
             node_id=node_id,
             controller_id=self._proposer.log.leader,
             members=[

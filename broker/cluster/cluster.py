@@ -92,7 +92,7 @@ class Cluster:
         assert self._settings.join is not None, "a folder without an identity must join a cluster"
         multi_node = await self._ensure_multi_node()
         joined = await multi_node.peers.join(self._settings.node_id, self._settings.join)
-        return Identity(joined.node_id, joined.cluster_id, has_joined=True)
+        return Identity(joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs)
 
     async def find_members(self) -> None:
         """Connect to the members in the open metadata log, or ask for them if it lists none yet.

@@ -3,6 +3,9 @@
 This works on the data folder of a stopped node. It writes entries straight into the metadata log: this node becomes the
 only voter, the lost nodes are removed, and other survivors become learners. Segments that only lost nodes held are
 dropped, and this node takes over the leaderless partitions. Every topic and group then works again.
+
+The lost nodes may have given out offsets, epochs and producer ids that this one never heard of. So its next start
+treats the metadata like a restored backup.
 """
 
 from __future__ import annotations
@@ -19,7 +22,6 @@ from walrusmq.broker.metadata.commands import (
     NEVER_REGISTERED,
     Command,
     CompactSegment,
-    MoveLogStart,
     RolloverReason,
     RolloverSegment,
     UnregisterNode,
@@ -79,6 +81,7 @@ class StoppedMember:
             self.node_id = identity.node_id
             self.cluster_id = identity.cluster_id
             self._has_joined = identity.has_joined
+            self._has_zero_epochs = identity.has_zero_epochs
             self._read()
         except BaseException:
             self.close()
@@ -96,6 +99,7 @@ class StoppedMember:
         self.last_index = entries[-1].index if entries else snapshot.last_index
         self.last_term = entries[-1].term if entries else snapshot.last_term
         self._image = ClusterImage()
+        self._image.has_zero_epochs = self._has_zero_epochs
         if snapshot.last_index:
             self._image.load(snapshot.data)
         configuration = snapshot.configuration
@@ -148,6 +152,7 @@ class StoppedMember:
             index = first + len(entries)
             self._image.apply(index, command)
             entries.append(Entry(index, term, encode_command(command, self._image.feature_level)))
+        self._folder.stamps.mark_as_restored()
         self._storage.persist(HardState(term, self.node_id), None, entries, self.last_term)
 
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
@@ -162,15 +167,13 @@ class StoppedMember:
                 yield CompactSegment(
                     topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1
                 )
-            first = partition.sealed[0] if partition.sealed else partition.open
-            yield MoveLogStart(topic_id=topic.id, partition=index, log_start_offset=first.first_offset)
         for node_id in sorted(lost):
             known = self._image.nodes.get(node_id)
             incarnation = NEVER_REGISTERED if known is None else known.incarnation
             yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _begin_anew(self, topic_id: bytes, index: int, partition: PartitionImage) -> RolloverSegment:
-        """Seal the lost segment as empty, and open the next one here. The new epoch signals the gap to clients."""
+        """Seal the lost segment as empty, and open the next one here. The next start puts a gap before its records."""
         lost = partition.open
         return RolloverSegment(
             topic_id=topic_id,

@@ -63,6 +63,7 @@ class Joined(NamedTuple):
     cluster_id: str
     members: dict[int, Address]
     """The other members' addresses, used until the log has them."""
+    has_zero_epochs: bool = False
 
 
 class Joining:
@@ -111,7 +112,7 @@ class Joining:
             except TransportError as error:
                 return None, f"{address}: {error}"
             if response.error_code == ErrorCode.NONE:
-                return Joined(response.node_id, response.cluster_id, members_in(response)), ""
+                return Joined(response.node_id, response.cluster_id, members_in(response), response.has_zero_epochs), ""
             if response.error_code in FINAL:
                 raise JoinRefused(f"{address} refuses: {response.error_message}")
             controller = controller_in(response)

@@ -117,7 +117,11 @@ def _grown(wanted: CreatePartitionsTopic, image: ClusterImage, limit: int) -> Cr
             for index, assignment in enumerate(wanted.assignments, present)
         ]
     return CreatePartitions(
-        topic_id=topic.id, first_partition=present, partitions=[NewPartition(assigned=each) for each in nodes]
+        topic_id=topic.id,
+        first_partition=present,
+        partitions=[NewPartition(assigned=each) for each in nodes],
+        leader_epoch=topic.epoch_floor,
+        first_offset=topic.offset_floor,
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.partitions.epoch_ends import end_of_epoch
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.offset_for_leader_epoch import (
@@ -24,18 +25,21 @@ async def offset_for_leader_epoch(
         topics=[
             OffsetForLeaderTopicResult(
                 topic=topic.topic,
-                partitions=[_answer(topic.topic, wanted, context) async for wanted in turns.each(topic.partitions)],
+                partitions=[
+                    await _answer(topic.topic, wanted, context) async for wanted in turns.each(topic.partitions)
+                ],
             )
             async for topic in turns.each(request.topics)
         ]
     )
 
 
-def _answer(topic: str, wanted: OffsetForLeaderPartition, context: Context) -> EpochEndOffset:
+async def _answer(topic: str, wanted: OffsetForLeaderPartition, context: Context) -> EpochEndOffset:
     answer = EpochEndOffset(partition=wanted.partition)
     try:
         partition = context.node.led.find(topic, wanted.partition, wanted.current_leader_epoch)
-        found = partition.end_offset_for_epoch(wanted.leader_epoch)
+        chain = context.node.image.topics_by_name[topic].partitions[wanted.partition]
+        found = await end_of_epoch(partition, chain, wanted.leader_epoch)
     except KafkaError as error:
         answer.error_code = error.code
     else:

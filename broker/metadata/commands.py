@@ -2,6 +2,9 @@
 
 On disk and between nodes a command is: type (int16), version (int16), then the fields of that version. The proposer
 decides anything that could differ between nodes (times, ids, placements), and puts it in the command.
+
+Every start replays old commands, so a command means for ever what it meant when it was written. A new meaning needs a
+new version or a new command, and a new feature level. In a new version, a field's default stands for the old meaning.
 """
 
 from __future__ import annotations
@@ -17,8 +20,14 @@ from walrusmq.protocol.primitives import ZERO_UUID, Array, Int8, Int16, Int32, I
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
-FEATURE_LEVEL = 1
+FIRST_FEATURE_LEVEL = 1
+FEATURE_LEVEL = 2
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
+EXPLICIT_EPOCHS_LEVEL = 2
+"""From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
+
+DERIVED_EPOCH = -1
+"""In place of a leader epoch: the image derives it, as in version 0 of the command."""
 
 NEVER_REGISTERED = -1
 """The incarnation of a node that joined and has never registered."""
@@ -127,14 +136,15 @@ class UnregisterNode:
     incarnation: int = field(Int64, "0+")
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class CreateTopic:
-    """A topic with its partitions, each with an open segment 1."""
+    """A topic with its partitions, each with an open segment 1 in the epoch ``leader_epoch``."""
 
     topic_id: bytes = field(Uuid, "0+", default=ZERO_UUID)
     name: str = field(String, "0+")
     partitions: list[NewPartition] = field(Array(NewPartition), "0+")
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
+    leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -144,16 +154,18 @@ class DeleteTopic:
     topic_id: bytes = field(Uuid, "0+")
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class CreatePartitions:
     """Add partitions to a topic. ``first_partition`` is its current count, so a repeat has no effect."""
 
     topic_id: bytes = field(Uuid, "0+")
     first_partition: int = field(Int32, "0+")
     partitions: list[NewPartition] = field(Array(NewPartition), "0+")
+    leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
+    first_offset: int = field(Int64, "1+", ignorable=True)
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class RolloverSegment:
     """Seal the open segment with these facts, and open the next one.
 
@@ -174,6 +186,8 @@ class RolloverSegment:
     reason: int = field(Int8, "0+")
     next_leader: int = field(Int32, "0+")
     next_members: list[int] = field(Array(Int32), "0+")
+    next_leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
+    """Only counts if the leader stays. The epoch never falls."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -246,6 +260,18 @@ class SetFeatureLevel:
     level: int = field(Int16, "0+")
 
 
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class RaiseFloors:
+    """The metadata is an older copy, and clients may know more than it does. Whatever is new begins at these values.
+
+    They apply to producer ids, to new leader epochs, and to the offsets of partitions that are added to today's topics.
+    """
+
+    producer_id: int = field(Int64, "0+")
+    leader_epoch: int = field(Int32, "0+")
+    offset: int = field(Int64, "0+")
+
+
 Command = (
     RegisterNode
     | UnregisterNode
@@ -260,6 +286,7 @@ Command = (
     | CompactSegment
     | EndSession
     | MoveSegment
+    | RaiseFloors
 )
 
 
@@ -275,10 +302,10 @@ class CommandType(NamedTuple):
 COMMAND_TYPES = (
     CommandType(1, RegisterNode, (1,)),
     CommandType(2, UnregisterNode, (1,)),
-    CommandType(3, CreateTopic, (1,)),
+    CommandType(3, CreateTopic, (1, 2)),
     CommandType(4, DeleteTopic, (1,)),
-    CommandType(5, CreatePartitions, (1,)),
-    CommandType(6, RolloverSegment, (1,)),
+    CommandType(5, CreatePartitions, (1, 2)),
+    CommandType(6, RolloverSegment, (1, 2)),
     CommandType(7, MoveLogStart, (1,)),
     CommandType(8, SetConfigs, (1,)),
     CommandType(9, AllocateProducerIds, (1,)),
@@ -286,6 +313,7 @@ COMMAND_TYPES = (
     CommandType(11, CompactSegment, (1,)),
     CommandType(12, EndSession, (1,)),
     CommandType(13, MoveSegment, (1,)),
+    CommandType(14, RaiseFloors, (2,)),
 )
 """A command's number is never reused."""
 
@@ -296,7 +324,7 @@ _BY_NUMBER = {each.number: each for each in COMMAND_TYPES}
 _BY_CLASS = {each.command: each for each in COMMAND_TYPES}
 
 
-def encode_command(command: Command, feature_level: int = FEATURE_LEVEL) -> bytes:
+def encode_command(command: Command, feature_level: int = FIRST_FEATURE_LEVEL) -> bytes:
     """Write a command in its newest version that the feature level allows.
 
     Raises UnsupportedVersion if there is none, UnencodableMessage for values that its fields can't hold.

@@ -14,7 +14,10 @@ from types import GeneratorType
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.commands import (
+    DERIVED_EPOCH,
+    EXPLICIT_EPOCHS_LEVEL,
     FEATURE_LEVEL,
+    FIRST_FEATURE_LEVEL,
     LONG_COMMAND_BYTES,
     NEVER_REGISTERED,
     AllocateProducerIds,
@@ -29,6 +32,7 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
     NewerFeatureLevel,
     NewPartition,
+    RaiseFloors,
     RegisterNode,
     ResourceType,
     RolloverSegment,
@@ -38,12 +42,22 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
     decode_command_in_steps,
 )
+from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_check import check_image
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
+from walrusmq.broker.metadata.refusals import (
+    FeatureLevelRefused,
+    NodeInUse,
+    NodeNotRegistered,
+    NodeRemoved,
+    StaleCompaction,
+    StaleIncarnation,
+    StaleMove,
+    StaleRollover,
+)
 from walrusmq.broker.metadata.snapshot import decode_image, encode_image
 from walrusmq.broker.runtime.turns import Steps, at_once
 from walrusmq.protocol.errors import (
-    ErrorCode,
     InvalidPartitions,
     InvalidReplicaAssignment,
     InvalidRequest,
@@ -56,15 +70,18 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.segments.facts import OpenSegment, SealedSegment, place_of
 
-__all__ = ["ClusterImage", "NodeImage", "PartitionImage", "RolledOver", "TopicImage"]
+__all__ = [
+    "ClusterImage", "FeatureLevelRefused", "NodeImage", "NodeInUse", "NodeNotRegistered", "NodeRemoved",
+    "PartitionImage", "RolledOver", "StaleCompaction", "StaleIncarnation", "StaleMove", "StaleRollover", "TopicImage",
+]  # fmt: skip
 
 logger = logging.getLogger("walrusmq.metadata")
 
-FIRST_FEATURE_LEVEL = 1
 FIRST_SEGMENT_ID = 1
 FIRST_EPOCH = 0
 HIGHEST_FIRST_EPOCH = 2**30
-"""An epoch has 31 bits. This leaves room for it to grow."""
+HIGHEST_NAMED_EPOCH = 2**31 - 2**24
+"""An epoch has 31 bits. These limits leave room for it to grow."""
 MAX_PRODUCER_ID = 2**63 - 1
 MAX_REMOVED_NODES = 65_536
 """How many removed ids are kept to prevent reuse. Each removal is manual, so no cluster gets near this."""
@@ -74,54 +91,6 @@ MAX_DELETED_TOPICS = 10_000
 TopicKey = str | bytes
 """A topic's name, or its id."""
 Subscriber = Callable[[int, Any, Any], None]
-
-
-class StaleRollover(KafkaError):
-    """The segment isn't the open one any more, or not this leader's: somebody else has sealed it."""
-
-    code = ErrorCode.INVALID_UPDATE_VERSION
-
-
-class StaleCompaction(KafkaError):
-    """The segment isn't in the chain any more, or has been compacted since."""
-
-    code = ErrorCode.INVALID_UPDATE_VERSION
-
-
-class StaleMove(KafkaError):
-    """The segment isn't there any more, has been compacted since, or other nodes hold it by now."""
-
-    code = ErrorCode.INVALID_UPDATE_VERSION
-
-
-class StaleIncarnation(KafkaError):
-    """The node has registered again since, or was never registered."""
-
-    code = ErrorCode.STALE_BROKER_EPOCH
-
-
-class NodeNotRegistered(KafkaError):
-    """The cluster has no such node."""
-
-    code = ErrorCode.BROKER_ID_NOT_REGISTERED
-
-
-class NodeRemoved(KafkaError):
-    """The node was removed from the cluster; its id isn't reused."""
-
-    code = ErrorCode.BROKER_ID_NOT_REGISTERED
-
-
-class NodeInUse(KafkaError):
-    """Partitions live on the node: they must be moved away first."""
-
-    code = ErrorCode.POLICY_VIOLATION
-
-
-class FeatureLevelRefused(KafkaError):
-    """The feature level would decrease, or is higher than some node supports."""
-
-    code = ErrorCode.FEATURE_UPDATE_FAILED
 
 
 class _Place(NamedTuple):
@@ -153,6 +122,12 @@ class ClusterImage:
         Their files may be removed. The files of any other unknown topic are kept, because the image may be an older
         copy.
         """
+        self.first_epochs = FirstEpochs()
+        self.has_zero_epochs = False
+        """Whether every partition of feature level 1 began in epoch 0. It must be set before any command is applied.
+
+        Two releases read the same commands differently, and only the data folder tells which of them has run last.
+        """
         self.node_configs: dict[str, dict[str, str]] = {}
         """Configs by node id as a string. The key "" holds those for all nodes."""
         self.partition_count = 0
@@ -175,6 +150,7 @@ class ClusterImage:
             CompactSegment: self._compact_segment,
             EndSession: self._end_session,
             MoveSegment: self._move_segment,
+            RaiseFloors: self._raise_floors,
         }
 
     def topic(self, key: TopicKey) -> TopicImage | None:
@@ -276,6 +252,8 @@ class ClusterImage:
         self.nodes = {node.id: node for node in decoded.nodes}
         self.removed_nodes = set(decoded.removed_nodes)
         self.deleted_topics = dict.fromkeys(decoded.deleted_topics)
+        self.first_epochs = decoded.first_epochs
+        self.has_zero_epochs &= decoded.may_have_zero_epochs
         self.topics = {topic.id: topic for topic in decoded.topics}
         self.topics_by_name = {topic.name: topic for topic in decoded.topics}
         self.node_configs = decoded.node_configs
@@ -296,6 +274,11 @@ class ClusterImage:
     def live_nodes(self) -> list[NodeImage]:
         """The nodes that are live, by id."""
         return [node for _, node in sorted(self.nodes.items()) if node.is_live]
+
+    @property
+    def common_feature_level(self) -> int:
+        """The highest feature level that all registered nodes support, live or not."""
+        return min((node.highest_feature_level for node in self.nodes.values()), default=self.feature_level)
 
     def partition(self, topic_id: bytes, index: int) -> PartitionImage:
         """Raises UnknownTopicId, UnknownTopicOrPartition."""
@@ -394,12 +377,15 @@ class ClusterImage:
             raise TopicAlreadyExists(f"Topic '{command.name}' already exists.")
         if command.topic_id in self.topics:
             raise TopicAlreadyExists(f"a topic with id {command.topic_id.hex()} already exists")
+        epoch = self._first_epoch(index, command, self.first_epochs.of(command.name))
         topic = TopicImage(
             id=command.topic_id,
             name=command.name,
             configs=_changed({}, command.configs),
-            partitions=(yield from self._new_partitions(command.partitions, self._first_epoch(index))),
+            partitions=(yield from self._new_partitions(command.partitions, epoch, 0)),
+            epoch_floor=epoch if self.feature_level >= EXPLICIT_EPOCHS_LEVEL else FIRST_EPOCH,
         )
+        self.first_epochs.created(topic)
         self.topics[topic.id] = topic
         self.deleted_topics.pop(topic.id, None)
         self.topics_by_name[topic.name] = topic
@@ -412,20 +398,24 @@ class ClusterImage:
             raise InvalidPartitions(
                 f"topic {topic.name} has {len(topic.partitions)} partitions now, not {command.first_partition}"
             )
-        added = yield from self._new_partitions(command.partitions, self._first_epoch(index))
+        if command.first_offset < 0:
+            raise OffsetOutOfRange(f"{command.first_offset} isn't a valid offset")
+        epoch = self._first_epoch(index, command, topic.epoch_floor)
+        added = yield from self._new_partitions(command.partitions, epoch, command.first_offset)
         topic.partitions += added
         self._count_partitions(added)
         return topic
 
-    def _first_epoch(self, index: int) -> int:
-        """The leader epoch of partitions that the command ``index`` creates: above that of any deleted partition.
+    def _first_epoch(self, index: int, command: CreateTopic | CreatePartitions, floor: int) -> int:
+        """The leader epoch of the partitions that the command at ``index`` creates."""
+        if command.leader_epoch != DERIVED_EPOCH:
+            return _checked_epoch(command.leader_epoch)
+        if self.feature_level >= EXPLICIT_EPOCHS_LEVEL:
+            return floor
+        # at level 1, no epoch exceeds the index of the last command
+        return min(index, HIGHEST_FIRST_EPOCH) if self.deleted_topics and not self.has_zero_epochs else FIRST_EPOCH
 
-        librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one it has seen. A new
-        epoch is either the previous one plus one, or a segment's id. So no epoch exceeds the index of the last command.
-        """
-        return min(index, HIGHEST_FIRST_EPOCH) if self.deleted_topics else FIRST_EPOCH
-
-    def _new_partitions(self, wanted: list[NewPartition], first_epoch: int) -> Steps[list[PartitionImage]]:
+    def _new_partitions(self, wanted: list[NewPartition], epoch: int, offset: int) -> Steps[list[PartitionImage]]:
         if not wanted:
             raise InvalidPartitions("at least one partition is needed")
         # thousands of partitions share a few node sets, so each set is checked once
@@ -435,17 +425,17 @@ class ClusterImage:
             key = tuple(each.assigned), tuple(each.members)
             place = places.get(key)
             if place is None:
-                place = places[key] = self._place(*key, first_epoch)
+                place = places[key] = self._place(*key, epoch, offset)
             added.append(PartitionImage(place.assigned, 0, [], place.open, place.member_incarnations))
             yield
         return added
 
-    def _place(self, wanted: tuple[int, ...], wanted_members: tuple[int, ...], first_epoch: int) -> _Place:
+    def _place(self, wanted: tuple[int, ...], wanted_members: tuple[int, ...], epoch: int, offset: int) -> _Place:
         assigned = self._node_set(wanted, "the assigned nodes")
         members = self._node_set(wanted_members, "the members") if wanted_members else assigned
         if not set(members) <= set(assigned):
             raise InvalidReplicaAssignment(f"the members {members} aren't all among the assigned nodes {assigned}")
-        first = OpenSegment(FIRST_SEGMENT_ID, members[0], first_epoch, 0, members)
+        first = OpenSegment(FIRST_SEGMENT_ID, members[0], epoch, offset, members)
         return _Place(assigned, first, self._incarnations(members))
 
     def _count_partitions(self, added: list[PartitionImage]) -> None:
@@ -456,6 +446,7 @@ class ClusterImage:
         topic = self._topic(command.topic_id)
         del self.topics[topic.id]
         del self.topics_by_name[topic.name]
+        self.first_epochs.deleted(topic)
         self.deleted_topics[topic.id] = None
         if len(self.deleted_topics) > MAX_DELETED_TOPICS:
             del self.deleted_topics[next(iter(self.deleted_topics))]
@@ -493,9 +484,11 @@ class ClusterImage:
         next_members = self._node_set(command.next_members, "the next members")
         if command.next_leader not in next_members:
             raise InvalidReplicaAssignment(f"the next leader {command.next_leader} isn't one of {next_members}")
-        before = len(partition.sealed)
+        if command.next_leader_epoch != DERIVED_EPOCH:
+            _checked_epoch(command.next_leader_epoch)
+        before, epoch_floor = len(partition.sealed), self.topics[command.topic_id].epoch_floor
         rolled = partition.roll_over(
-            command, self._share(command.members), next_members, self._incarnations(next_members)
+            command, self._share(command.members), next_members, self._incarnations(next_members), epoch_floor
         )
         self.sealed_segment_count += len(partition.sealed) - before
         if rolled.open.leader != old.leader:
@@ -571,13 +564,31 @@ class ClusterImage:
         return first
 
     def _set_feature_level(self, index: int, command: SetFeatureLevel) -> None:
-        known = min((node.highest_feature_level for node in self.nodes.values()), default=self.feature_level)
+        known = self.common_feature_level
         if not self.feature_level <= command.level <= known:
             raise FeatureLevelRefused(
                 f"the feature level is {self.feature_level}, and the nodes support levels up to {known}: it can't be "
                 f"{command.level}"
             )
+        if self.feature_level < EXPLICIT_EPOCHS_LEVEL <= command.level:
+            # nodes may disagree about the epochs of level 1, and agree again from each partition's next epoch on
+            for topic in self.topics.values():
+                topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
         self.feature_level = command.level
+
+    def _raise_floors(self, index: int, command: RaiseFloors) -> None:
+        epoch = _checked_epoch(command.leader_epoch)
+        self.next_producer_id = max(self.next_producer_id, command.producer_id)
+        self.first_epochs.floor = max(self.first_epochs.floor, epoch)
+        for topic in self.topics.values():
+            topic.epoch_floor = max(topic.epoch_floor, epoch)
+            topic.offset_floor = max(topic.offset_floor, command.offset)
+
+
+def _checked_epoch(epoch: int) -> int:
+    if not FIRST_EPOCH <= epoch <= HIGHEST_NAMED_EPOCH:
+        raise InvalidRequest(f"{epoch} isn't a valid leader epoch")
+    return epoch
 
 
 def _changed(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:

@@ -26,15 +26,15 @@ def check_image(image: ClusterImage) -> None:
     assert 0 <= image.next_producer_id < 2**63, f"next producer id {image.next_producer_id}"
     assert all(image.node_configs.values()), "a node's configs are kept though empty"
     for topic, index, partition in image.partitions():
-        check_partition(partition, image, f"{topic.name}-{index}")
+        check_partition(partition, image, f"{topic.name}-{index}", topic.offset_floor)
     _check_counts(image)
 
 
-def check_partition(partition: PartitionImage, image: ClusterImage, name: str) -> None:
+def check_partition(partition: PartitionImage, image: ClusterImage, name: str, offset_floor: int) -> None:
     """Raise AssertionError unless the partition's segments are one chain, and its nodes are known."""
     chain: list[SealedSegment | OpenSegment] = [*partition.sealed, partition.open]
     assert chain[0].id >= 1, f"{name}: segment ids begin at {chain[0].id}"
-    assert chain[0].id > 1 or chain[0].first_offset == 0, f"{name}: segment 1 doesn't begin at 0"
+    assert chain[0].id > 1 or chain[0].first_offset <= offset_floor, f"{name}: segment 1 doesn't begin at 0"
     if partition.sealed:
         assert partition.sealed[0].end_offset >= partition.log_start_offset, (
             f"{name}: the log starts after the end of a segment"

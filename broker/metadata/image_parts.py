@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.commands import CompactSegment, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, RolloverReason, RolloverSegment
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
@@ -53,7 +53,7 @@ class PartitionImage:
 
     def roll_over(
         self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
-        next_incarnations: tuple[int, ...],
+        next_incarnations: tuple[int, ...], epoch_floor: int,
     ) -> RolledOver:  # fmt: skip
         """Seal the open segment with the command's facts, which have been checked, and open the next.
 
@@ -71,11 +71,10 @@ class PartitionImage:
             max_timestamp_offset=command.max_timestamp_offset,
             members=members,
         )
-        keeps_epoch = command.next_leader == old.leader and command.reason not in EPOCH_RAISING_REASONS
         opened = OpenSegment(
             id=old.id + 1,
             leader=command.next_leader,
-            leader_epoch=old.leader_epoch if keeps_epoch else max(old.leader_epoch + 1, old.id),
+            leader_epoch=self._next_epoch(command, epoch_floor),
             first_offset=command.end_offset,
             members=next_members,
         )
@@ -86,6 +85,15 @@ class PartitionImage:
             self.assigned = next_members
         self.member_incarnations = next_incarnations
         return RolledOver(sealed, opened)
+
+    def _next_epoch(self, command: RolloverSegment, epoch_floor: int) -> int:
+        old = self.open
+        if command.next_leader == old.leader:
+            if command.next_leader_epoch != DERIVED_EPOCH:
+                return max(old.leader_epoch, command.next_leader_epoch)
+            if command.reason not in EPOCH_RAISING_REASONS:
+                return old.leader_epoch
+        return max(old.leader_epoch + 1, old.id, epoch_floor)
 
     def move_log_start(self, log_start_offset: int) -> tuple[SealedSegment, ...]:
         """Advance the log start, and return the sealed segments that this drops."""
@@ -119,3 +127,7 @@ class TopicImage:
     name: str
     configs: dict[str, str]
     partitions: list[PartitionImage]
+    epoch_floor: int = 0
+    """No new leader epoch is lower: clients may have seen the lower ones under this topic's name."""
+    offset_floor: int = 0
+    """Where added partitions begin. Before a restore, the topic may have had more partitions."""

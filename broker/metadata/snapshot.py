@@ -8,7 +8,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.broker.metadata.commands import CommandListener, NamedValue
+from walrusmq.broker.metadata.commands import EXPLICIT_EPOCHS_LEVEL, CommandListener, NamedValue
+from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.codec import codec
@@ -21,8 +22,11 @@ from walrusmq.segments.facts import OpenSegment, SealedSegment
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
 
-SNAPSHOT_VERSION = 4
-"""Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics."""
+SNAPSHOT_VERSION = 5
+"""Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors."""
+LEVEL_1_VERSION = 4
+ZERO_EPOCHS_VERSION = 3
+"""The newest versions that the two releases of feature level 1 can read. See `ClusterImage.has_zero_epochs`."""
 _PREFIX = struct.Struct(">h")
 
 
@@ -89,6 +93,16 @@ class SavedTopic:
     name: str = field(String, "0+")
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
     partitions: list[SavedPartition] = field(Array(SavedPartition), "0+")
+    epoch_floor: int = field(Int32, "5+", ignorable=True)
+    offset_floor: int = field(Int64, "5+", ignorable=True)
+
+
+@declared_struct
+class SavedFirstEpoch:
+    """The name of a deleted topic, and the epoch in which the next topic of that name begins."""
+
+    name: str = field(String, "0+")
+    leader_epoch: int = field(Int32, "0+")
 
 
 @declared_struct
@@ -99,7 +113,7 @@ class SavedNodeConfigs:
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
 
 
-@message(api_key=None, kind="data", versions="0-4", flexible="0+")
+@message(api_key=None, kind="data", versions="0-5", flexible="0+")
 class SavedImage:
     """A ClusterImage."""
 
@@ -110,7 +124,9 @@ class SavedImage:
     topics: list[SavedTopic] = field(Array(SavedTopic), "0+")
     node_configs: list[SavedNodeConfigs] = field(Array(SavedNodeConfigs), "0+")
     removed_nodes: list[int] = field(Array(Int32), "3+")
-    deleted_topics: list[bytes] = field(Array(Uuid), "4+")
+    deleted_topics: list[bytes] = field(Array(Uuid), "4+", ignorable=True)
+    first_epoch_floor: int = field(Int32, "5+", ignorable=True)
+    first_epochs: list[SavedFirstEpoch] = field(Array(SavedFirstEpoch), "5+", ignorable=True)
 
 
 class DecodedImage(NamedTuple):
@@ -124,11 +140,13 @@ class DecodedImage(NamedTuple):
     node_configs: dict[str, dict[str, str]]
     removed_nodes: list[int]
     deleted_topics: list[bytes]
+    first_epochs: FirstEpochs
+    may_have_zero_epochs: bool
     shared: dict[tuple[int, ...], tuple[int, ...]]
 
 
 def encode_image(image: ClusterImage) -> Steps[bytes]:
-    """Write an image."""
+    """Write an image, in a version that every node of its feature level can read."""
     topics = []
     for topic in image.topics.values():
         topics.append(_saved_topic(topic))
@@ -144,9 +162,14 @@ def encode_image(image: ClusterImage) -> Steps[bytes]:
         ],
         removed_nodes=sorted(image.removed_nodes),
         deleted_topics=list(image.deleted_topics),
+        first_epoch_floor=image.first_epochs.floor,
+        first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
-    parts: list[bytes] = [_PREFIX.pack(SNAPSHOT_VERSION)]
-    yield from codec(SavedImage, SNAPSHOT_VERSION).encode_in_steps(saved, parts)
+    version = SNAPSHOT_VERSION
+    if image.feature_level < EXPLICIT_EPOCHS_LEVEL:
+        version = ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
+    parts: list[bytes] = [_PREFIX.pack(version)]
+    yield from codec(SavedImage, version).encode_in_steps(saved, parts)
     return b"".join(parts)
 
 
@@ -170,6 +193,9 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
     topics = []
     for topic in saved.topics:
         topics.append((yield from _topic(topic, shared)))
+    first_epochs = FirstEpochs(saved.first_epoch_floor, {each.name: each.leader_epoch for each in saved.first_epochs})
+    if version == LEVEL_1_VERSION and saved.deleted_topics:  # it lacks their names, but no epoch exceeded its index
+        first_epochs.floor = saved.applied_index
     return DecodedImage(
         applied_index=saved.applied_index,
         feature_level=saved.feature_level,
@@ -179,6 +205,8 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         node_configs={each.name: _configs(each.configs) for each in saved.node_configs},
         removed_nodes=saved.removed_nodes,
         deleted_topics=saved.deleted_topics,
+        first_epochs=first_epochs,
+        may_have_zero_epochs=version != LEVEL_1_VERSION,
         shared=shared,
     )
 
@@ -209,7 +237,14 @@ def _node(saved: SavedNode) -> NodeImage:
 
 def _saved_topic(topic: TopicImage) -> SavedTopic:
     partitions: list[Any] = topic.partitions  # written as they are: their attributes are the fields
-    return SavedTopic(id=topic.id, name=topic.name, configs=_saved_configs(topic.configs), partitions=partitions)
+    return SavedTopic(
+        id=topic.id,
+        name=topic.name,
+        configs=_saved_configs(topic.configs),
+        partitions=partitions,
+        epoch_floor=topic.epoch_floor,
+        offset_floor=topic.offset_floor,
+    )
 
 
 def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) -> Steps[TopicImage]:
@@ -236,7 +271,7 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
             PartitionImage(share(each.assigned), each.log_start_offset, sealed, opened, share(each.member_incarnations))
         )
         yield
-    return TopicImage(id=saved.id, name=saved.name, configs=_configs(saved.configs), partitions=partitions)
+    return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)
 
 
 def _saved_configs(configs: dict[str, str]) -> list[NamedValue]:

@@ -136,6 +136,7 @@ class TopicPlanner:
             name=wanted.name,
             partitions=[NewPartition(assigned=nodes) for nodes in assigned],
             configs=configs,
+            leader_epoch=self._image.first_epochs.of(wanted.name),
         )
 
     def _check_name(self, name: str) -> None:

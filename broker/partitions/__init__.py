@@ -1,11 +1,11 @@
 """What this node does with its partitions. `LedPartitions` in ``led_partitions`` opens and closes those that it leads.
 
-- ``leases`` says whether they may append. ``found_segments`` records unknown segments at startup.
+- ``leases`` says whether they may append. At startup, ``found_segments`` deals with a restored folder.
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
   The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
   ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
 - ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once ``colocation`` has brought all
-  segments of a partition to its leader.
+  segments of a partition to its leader. ``epoch_ends`` tells consumers where a leader epoch ended.
 - ``remote_reads`` reads other nodes' segments, ``segment_copies`` copies segments, and ``peer_requests`` answers.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 """

@@ -1,82 +1,228 @@
-"""At startup, records the segments that exist on this node's disk but not in the metadata.
+"""At startup, brings the metadata of this node's partitions in line with its files, before any partition is opened.
 
-They appear when an older copy of the metadata is restored, or when a running node's data folder is copied. Either way,
-segments were sealed or compacted after the metadata was saved. This runs before any partition is opened.
+Segments may have been sealed or compacted after the metadata was saved: those are recorded. And after a restore,
+clients may have seen records that no file has. So each partition then continues after a gap, in a new leader epoch.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import random
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import CompactSegment, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import (
+    EXPLICIT_EPOCHS_LEVEL,
+    AllocateProducerIds,
+    Command,
+    CompactSegment,
+    RolloverReason,
+)
+from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.rollovers import RETRY_S, rollover_command
+from walrusmq.broker.runtime.turns import batches
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.segments.facts import place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
+    from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.metadata.proposer import Proposer
+    from walrusmq.broker.partitions.led_partitions import LedPartitions
+    from walrusmq.broker.partitions.rollovers import Rollovers
+    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
     from walrusmq.segments.facts import SealedSegment
+    from walrusmq.segments.folder_use import Restored
     from walrusmq.segments.store import SegmentStore
+    from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.partitions")
 
 MAX_FAILURES = 20
-"""How many proposals for a partition may fail, for example in an election, before its segments are set aside."""
+"""How often a proposal may fail, for example in an election."""
+PARTITIONS_AT_ONCE = 50
+"""Their commands share a sync of the metadata log."""
+LEVEL_CHECK_S = 0.25
+SKIPPED_PRODUCER_IDS = 2**30
+"""Without floors, a restore skips one to two times as many ids. The chance keeps two restores of one backup apart."""
 
 
-async def record_found_segments(
-    me: Identity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings
-) -> None:
-    """Check each partition that this node leads."""
-    for topic, index, partition in list(image.partitions_led_by(me.node_id)):
-        may_be_replaced = is_compacted(topic, settings)
-        if store.may_have_unrecorded(topic.id, index, partition.open, is_compacted=may_be_replaced):
-            try:
-                await _record(me, topic, index, partition, proposer, store)
-            except OSError as error:
-                logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
-            except KafkaError as error:
-                logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
+class StartupRepair:
+    """Used once, after the node has registered."""
 
+    def __init__(
+        self, me: Identity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings,
+        clock: Clock,
+    ) -> None:  # fmt: skip
+        self._me = me
+        self._image = image
+        self._proposer = proposer
+        self._store = store
+        self._settings = settings
+        self._clock = clock
+        self.lacks_floors = False
+        """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
-async def _record(
-    me: Identity, topic: TopicImage, index: int, partition: PartitionImage, proposer: Proposer, store: SegmentStore
-) -> None:
-    """Propose one change at a time. Each updates ``partition``. Raises KafkaError, OSError."""
-    count = failures = 0
-    while (facts := await store.unrecorded(topic.name, topic.id, index, partition.sealed, partition.open)) is not None:
+    async def run(self, restored: Restored) -> None:
+        """Check each partition that this node leads.
+
+        After a restore, raises KafkaError and OSError: a partition that was left out would reuse offsets.
+        """
+        is_restored = any(restored)
+        if is_restored:
+            logger.warning(
+                "the data folder was restored or copied (%s): each partition that this node leads continues after a "
+                "gap in its offsets, in a new leader epoch",
+                " and ".join(name for name, is_copy in restored._asdict().items() if is_copy),
+            )
+        if restored.metadata:
+            await self._raise_floors()
+        check = self._continue_after_gap if is_restored else self._check
+        for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
+            checks = [check(topic, index) for topic, index, _ in some if is_restored or self._is_doubtful(topic, index)]
+            for outcome in await asyncio.gather(*checks, return_exceptions=True):
+                if outcome is not None:
+                    raise outcome
+
+    async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
+        """Wait for the feature level, and then begin the epochs that `run` couldn't. Raises KafkaError."""
+        while self._image.feature_level < EXPLICIT_EPOCHS_LEVEL:  # noqa: ASYNC110 (a snapshot may bring the level)
+            await asyncio.sleep(LEVEL_CHECK_S)
+        await self._raise_floors()
+        for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
+            partitions = [each for topic, index, _ in some if (each := led.get(topic.id, index)) is not None]
+            if partitions:
+                await asyncio.wait([rollovers.begin(partition, "recovery") for partition in partitions])
+
+    async def _raise_floors(self) -> None:
+        me = self._me
+        self.lacks_floors = self._image.feature_level < EXPLICIT_EPOCHS_LEVEL
+        if self.lacks_floors:
+            count = SKIPPED_PRODUCER_IDS + random.SystemRandom().randrange(SKIPPED_PRODUCER_IDS)
+            await self._propose(
+                lambda: AllocateProducerIds(node_id=me.node_id, incarnation=me.incarnation, count=count)
+            )
+            return
+        now_ms = self._clock.now_ms()
+        await self._propose(lambda: floors_beyond(self._image, now_ms))
+        await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
+
+    def _is_doubtful(self, topic: TopicImage, index: int) -> bool:
+        opened = topic.partitions[index].open
+        return self._store.may_have_unrecorded(
+            topic.id, index, opened, is_compacted=is_compacted(topic, self._settings)
+        )
+
+    async def _check(self, topic: TopicImage, index: int) -> None:
         try:
-            await proposer.propose(_command(me, topic, index, partition, facts))
-            count += 1
-        except KafkaError:  # it may still have taken effect: check again
-            failures += 1
-            if failures == MAX_FAILURES:
+            await self._record_found(topic, index)
+        except OSError as error:
+            logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
+        except KafkaError as error:
+            logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
+
+    async def _continue_after_gap(self, topic: TopicImage, index: int) -> None:
+        try:
+            found = await self._record_found(topic, index)
+            partition = self._image.partition(topic.id, index)
+            if not is_compacted(topic, self._settings):
+                chain = list(partition.sealed), partition.open, partition.log_start_offset
+                await self._store.background.run(partial(found.set_aside_given_up, *chain))
+            if found.has_log(partition.open.id):
+                await self._seal(topic, index, found, leader_epoch=partition.open.leader_epoch)
+            first_offset = self._image.partition(topic.id, index).open.first_offset
+            await self._seal(topic, index, found, min_end_offset=offset_beyond(first_offset, self._clock.now_ms()))
+            await self._drop_gaps(topic, index)
+        except KafkaError:
+            if topic.id in self._image.topics:
                 raise
-            await asyncio.sleep(RETRY_S)
-    if count:
-        logger.warning(
-            "the metadata was older than the files of %s-%d: recorded the segments found on disk (%d), up to offset %d",
-            topic.name, index, count, partition.open.first_offset,
-        )  # fmt: skip
 
+    async def _record_found(self, topic: TopicImage, index: int) -> FoundSegments:
+        """Record what the metadata lacks. Raises KafkaError, OSError."""
+        found, run = self._store.found_segments(topic.name, topic.id, index), self._store.background.run
+        partition = self._image.partition(topic.id, index)
+        sealed = list(partition.sealed)
+        compacted = await run(partial(found.look, sealed, partition.open))
+        for segment in compacted:
+            await self._replace(topic, index, await run(partial(found.other_generation, sealed, segment)))
+        count = len(compacted)
+        while found.was_sealed(opened := self._image.partition(topic.id, index).open):
+            # the batches know their offsets and their epoch, which consumers may have committed
+            following = found.first_batch_after(opened.id)
+            epoch = opened.leader_epoch if following is None else following.partition_leader_epoch
+            end_offset = 0 if following is None or found.has_log(opened.id) else following.base_offset
+            await self._seal(topic, index, found, min_end_offset=end_offset, leader_epoch=epoch)
+            count += 1
+        if count:
+            await self._drop_gaps(topic, index)
+            logger.warning(
+                "the metadata was older than the files of %s-%d: recorded the segments found on disk (%d), up to "
+                "offset %d",
+                topic.name, index, count, opened.first_offset,
+            )  # fmt: skip
+        return found
 
-def _command(
-    me: Identity, topic: TopicImage, index: int, partition: PartitionImage, facts: SealedSegment
-) -> RolloverSegment | CompactSegment:
-    if facts.id == partition.open.id:
-        return rollover_command(me, topic.id, index, facts, RolloverReason.RECOVERY, me.node_id)
-    return CompactSegment(
-        topic_id=topic.id,
-        partition=index,
-        segment_id=facts.id,
-        generation=facts.generation,
-        size_bytes=facts.size_bytes,
-        max_timestamp=facts.max_timestamp,
-        max_timestamp_offset=facts.max_timestamp_offset,
-    )
+    async def _seal(
+        self, topic: TopicImage, index: int, found: FoundSegments, *, min_end_offset: int = 0,
+        leader_epoch: int | None = None,
+    ) -> None:  # fmt: skip
+        """Seal the open segment. The next one has ``leader_epoch``, or else a new epoch."""
+        partition = self._image.partition(topic.id, index)
+        opened, min_end_offset = partition.open, max(min_end_offset, partition.log_start_offset)
+        facts = await self._store.background.run(partial(found.seal, list(partition.sealed), opened, min_end_offset))
+        keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch
+        reason = RolloverReason.MANUAL if keeps_epoch else RolloverReason.RECOVERY
+
+        def command() -> Command | None:
+            if self._image.partition(topic.id, index).open.id != opened.id:
+                return None
+            rollover = rollover_command(self._me, topic.id, index, facts, reason, self._me.node_id)
+            if leader_epoch is not None and not keeps_epoch:
+                rollover.next_leader_epoch = leader_epoch
+            return rollover
+
+        await self._propose(command)
+
+    async def _drop_gaps(self, topic: TopicImage, index: int) -> None:
+        """Take the segments that only span a gap out of the chain, or retention would move the log start past it."""
+        for facts in list(self._image.partition(topic.id, index).sealed):
+            if not facts.size_bytes and facts.end_offset > facts.first_offset:
+                await self._replace(topic, index, facts, facts.generation + 1)
+
+    async def _replace(self, topic: TopicImage, index: int, facts: SealedSegment, generation: int = 0) -> None:
+        """Record another generation of a sealed segment."""
+        compaction = CompactSegment(
+            topic_id=topic.id,
+            partition=index,
+            segment_id=facts.id,
+            generation=generation or facts.generation,
+            size_bytes=facts.size_bytes,
+            max_timestamp=facts.max_timestamp,
+            max_timestamp_offset=facts.max_timestamp_offset,
+        )
+
+        def command() -> Command | None:
+            sealed = self._image.partition(topic.id, index).sealed
+            place = place_of(sealed, facts.id)
+            return compaction if place is not None and sealed[place].generation < compaction.generation else None
+
+        await self._propose(command)
+
+    async def _propose(self, wanted: Callable[[], Command | None]) -> None:
+        """Propose until it succeeds or isn't wanted: a failed proposal may have taken effect. Raises KafkaError."""
+        failures = 0
+        while (command := wanted()) is not None:
+            try:
+                await self._proposer.propose(command)
+            except KafkaError:
+                failures += 1
+                if failures == MAX_FAILURES:
+                    raise
+                await asyncio.sleep(RETRY_S)
+            else:
+                return

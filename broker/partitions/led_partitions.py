@@ -67,7 +67,7 @@ class LedPartitions:
 
     __slots__ = (
         "_configs", "_hand_overs", "_image", "_me", "_rollovers", "_settings", "_store", "_tasks", "_turns", "by_id",
-        "by_name", "traffic",
+        "by_name", "is_starting", "traffic",
     )  # fmt: skip
 
     def __init__(
@@ -93,6 +93,8 @@ class LedPartitions:
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
+        self.is_starting = False
+        """While set, no request of another node opens a partition: its metadata may not match its files yet."""
 
     @property
     def appends(self) -> AppendQueue:
@@ -113,7 +115,7 @@ class LedPartitions:
         if known is None or not 0 <= index < len(known.partitions):
             return None
         partition = self.by_id.get(known.id, {}).get(index)
-        if partition is None and known.partitions[index].open.leader == self._me.node_id:
+        if partition is None and known.partitions[index].open.leader == self._me.node_id and not self.is_starting:
             partition = self._open(known, index)
         return partition
 
@@ -160,6 +162,7 @@ class LedPartitions:
 
     def open_all(self) -> None:
         """At startup: open partitions with files, set aside unknown ones, and seal segments after an unclean stop."""
+        self.is_starting = False
         self._open_with_files()
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
         self._store.clear_strays(known, self._image.deleted_topics)

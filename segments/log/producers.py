@@ -136,11 +136,13 @@ class ProducerTotals:
 class Producers:
     """The producers of one partition."""
 
-    __slots__ = ("_admitted", "_complete_ms", "_refusals", "_states", "_totals", "expiration_ms")
+    __slots__ = ("_admitted", "_complete_ms", "_refusals", "_states", "_totals", "expiration_ms", "restored_offset")
 
     def __init__(self, expiration_ms: int = DEFAULT_EXPIRATION_MS, totals: ProducerTotals | None = None) -> None:
         self.expiration_ms = expiration_ms
         """How long a producer is remembered after its last batch; may be changed at any time."""
+        self.restored_offset = 0
+        """Where the log continues after a restore. A producer's next batches may be lost if its last one is earlier."""
         self._states: dict[int, _Producer] = {}
         self._totals = totals or ProducerTotals()
         self._refusals: dict[int, _Refusal] = {}
@@ -184,6 +186,9 @@ class Producers:
         if epoch < state.epoch:
             raise InvalidProducerEpoch(f"producer {producer_id} sent epoch {epoch}, its epoch here is {state.epoch}")
         if epoch > state.epoch and base_sequence == 0:
+            return None
+        is_ahead = epoch > state.epoch or is_behind(base_sequence, state.next_sequence)
+        if is_ahead and state.batches[-1].end_offset < self.restored_offset:
             return None
         expected = state.next_sequence if epoch == state.epoch else 0
         raise OutOfOrderSequenceNumber(

@@ -31,7 +31,7 @@ def fill(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
 def on_disk(broker: BrokerProcess, topic: str) -> dict[int, list[int]]:
     """The sizes of a topic's segments, by partition."""
     sizes: dict[int, list[int]] = {}
-    for folder in (broker.data / "topics").iterdir():
+    for folder in (broker.data / "topics").glob("*-*"):
         if (folder / "topic").exists() and topic in (folder / "topic").read_text():
             index = int(folder.name.rpartition("-")[2])
             sizes[index] = [size_of(log) for log in folder.glob("*.log")]

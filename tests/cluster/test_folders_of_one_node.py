@@ -39,6 +39,7 @@ Contents = dict[str, dict[str, Any]]
 def nodes(tmp_path: Path) -> Iterator[ClusterOfProcesses]:
     data = tmp_path / "node1" / "data"
     shutil.copytree(FOLDERS / "used", data)
+    (data / "lock").touch()  # or it would count as a restored backup
     with cluster(tmp_path, 3) as nodes:
         assert nodes.nodes[1].data == data
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())

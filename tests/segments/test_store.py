@@ -358,20 +358,21 @@ async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path)
 
 
 @in_loop
-async def test_a_copied_data_folder_requires_a_new_epoch(tmp_path: Path) -> None:
-    """Clients may have seen more than the copy has, and its offsets will be reused."""
-    (tmp_path / "data").mkdir()
-    store = a_store(tmp_path / "data")
-    await append_durably(a_partition(store), "x")
+async def test_a_log_that_is_shorter_than_at_the_clean_stop_reuses_no_offset(tmp_path: Path) -> None:
+    data, older = tmp_path / "data", tmp_path / "older"
+    data.mkdir()
+    store = a_store(data)
+    partition = a_partition(store)
+    await append_durably(partition, "x")
+    shutil.copytree(partition.log.folder.path, older)
+    await append_durably(partition, "y")
     await store.stop()
-    shutil.copytree(tmp_path / "data", tmp_path / "copy")
-    for folder, is_copy in ((tmp_path / "data", False), (tmp_path / "copy", True), (tmp_path / "copy", False)):
-        store = a_store(folder)
-        partition = a_partition(store)
-        assert values(read_all(partition)) == [b"x"]
-        assert partition.recovery is not None
-        assert partition.recovery.needs_rollover is is_copy
-        await store.stop()
+    shutil.copytree(older, partition.log.folder.path, dirs_exist_ok=True)
+    store = a_store(data)
+    partition = a_partition(store)
+    assert partition.recovery is not None
+    assert (partition.log_end_offset, partition.recovery.needs_rollover) == (2, True)
+    await store.stop()
 
 
 @in_loop

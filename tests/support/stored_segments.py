@@ -29,7 +29,7 @@ def partition_image(data: Path, topic: str) -> PartitionImage:
 
 def partition_folder(data: Path, topic: str) -> Path:
     """The folder of partition 0 of ``topic``, found by the small file that holds the topic's name."""
-    for folder in (data / "topics").iterdir():
+    for folder in (data / "topics").glob("*-*"):
         if folder.name.endswith("-0") and any(
             topic.encode() in file.read_bytes() for file in folder.iterdir() if not file.stem.isdigit()
         ):

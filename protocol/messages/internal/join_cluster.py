@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, String, Uint16, Uuid
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -49,3 +49,5 @@ class JoinClusterResponse:
     node_id: int = field(Int32, "0+", default=-1)
     controller_id: int = field(Int32, "0+", default=-1)
     members: list[Member] = field(Array(Member), "0+")
+    has_zero_epochs: bool = field(Bool, "0+", tag=0)
+    """How the cluster reads the commands of feature level 1."""

@@ -74,7 +74,7 @@ def test_a_command_survives_a_round_trip(command: Any) -> None:
 
 @pytest.mark.parametrize("kind", COMMAND_TYPES, ids=lambda kind: kind.command.__name__)
 def test_every_command_begins_with_its_number_and_version(kind: CommandType) -> None:
-    payload = encode_command(kind.command())
+    payload = encode_command(kind.command(), FEATURE_LEVEL)
     assert payload[:4] == kind.number.to_bytes(2, "big") + (len(kind.levels) - 1).to_bytes(2, "big")
     assert decode_command(payload) == kind.command()
 
@@ -103,7 +103,7 @@ def test_the_bytes_of_a_command_never_change() -> None:
 
 
 def test_the_error_for_an_unknown_command_names_its_type() -> None:
-    with pytest.raises(UnreadableCommand, match="there is no metadata command of type 999 at feature level 1"):
+    with pytest.raises(UnreadableCommand, match="there is no metadata command of type 999 at feature level"):
         decode_command((999).to_bytes(2, "big") + b"\0\0")
 
 

@@ -382,8 +382,8 @@ def test_producer_ids_are_refused_to_stale_nodes_and_for_impossible_counts() -> 
 
 
 def test_a_node_stops_at_an_unknown_feature_level() -> None:
-    applied = Applied(register(1, highest_feature_level=2), SetFeatureLevel(level=2))
-    with pytest.raises(NewerFeatureLevel, match="the cluster is at feature level 2"):
+    applied = Applied(register(1, highest_feature_level=99), SetFeatureLevel(level=99))
+    with pytest.raises(NewerFeatureLevel, match="the cluster is at feature level 99"):
         applied.image.apply_entry(3, 1, encode_command(create(1)))
 
 

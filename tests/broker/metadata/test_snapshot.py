@@ -12,7 +12,7 @@ from support.image_commands import Applied, compact, create, register, roll
 
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.snapshot import SNAPSHOT_VERSION, SavedImage, UnreadableSnapshot
+from walrusmq.broker.metadata.snapshot import LEVEL_1_VERSION, SavedImage, UnreadableSnapshot
 from walrusmq.protocol.codec import codec
 
 MANY_PARTITIONS = 20_000
@@ -75,7 +75,7 @@ def test_a_newer_version_is_rejected_with_advice() -> None:
 def test_segments_in_a_version_0_snapshot_count_as_never_compacted() -> None:
     applied = Applied(register(1), create(1))
     applied.apply(roll(applied.image))
-    saved, _ = codec(SavedImage, SNAPSHOT_VERSION).decode(applied.image.snapshot(), 2)
+    saved, _ = codec(SavedImage, LEVEL_1_VERSION).decode(applied.image.snapshot(), 2)
     again = ClusterImage.restore(b"\0\0" + codec(SavedImage, 0).encode(saved))
     assert again.snapshot() == applied.image.snapshot()
     ((_, _, partition),) = again.partitions()
@@ -85,7 +85,7 @@ def test_segments_in_a_version_0_snapshot_count_as_never_compacted() -> None:
 def test_nodes_in_a_version_1_snapshot_count_as_live() -> None:
     applied = Applied(register(1), register(2), EndSession(node_id=2, incarnation=2))
     assert [node.is_live for node in ClusterImage.restore(applied.image.snapshot()).nodes.values()] == [True, False]
-    saved, _ = codec(SavedImage, SNAPSHOT_VERSION).decode(Applied(register(1), register(2)).image.snapshot(), 2)
+    saved, _ = codec(SavedImage, LEVEL_1_VERSION).decode(Applied(register(1), register(2)).image.snapshot(), 2)
     again = ClusterImage.restore(b"\0\1" + codec(SavedImage, 1).encode(saved))
     assert [node.is_live for node in again.nodes.values()] == [True, True]
 

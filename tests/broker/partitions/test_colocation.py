@@ -186,7 +186,7 @@ def test_deleting_a_topic_removes_the_segments_that_its_first_leader_still_holds
             await put(nodes, "t", b"value")
             first = leading(nodes, "t").node_id
             await roll(nodes, "t", first % 3 + 1)
-            (folder,) = (tmp_path / str(first) / "topics").iterdir()
+            (folder,) = (tmp_path / str(first) / "topics").glob("*-*")
             await nodes[0].proposer.propose(DeleteTopic(topic_id=topic_id))
             await until(lambda: not folder.exists())
 

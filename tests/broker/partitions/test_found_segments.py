@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node
-from support.reading import only_partition, read_all, read_compacted
+from support.reading import only_partition, read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -48,8 +48,9 @@ def test_segments_missing_from_the_metadata_are_recovered(
             (data / "segments.clean").unlink()
         async with running_node(data) as node, await Wire.to(node) as wire:
             await put(wire, b"4")
-            assert [value for _, value in await read_all(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
+            assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
             assert node.led.by_name["t"][0].leader_epoch > epoch
+            assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
             assert node.readiness.warnings() == []
             node.image.check()
 

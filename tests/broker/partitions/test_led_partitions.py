@@ -115,9 +115,9 @@ def test_files_of_a_deleted_topic_are_removed_at_once_or_at_the_next_start(tmp_p
             topic_id = await create_topic(wire, "t")
             await create_topic(wire, "kept")
             assert await put(wire) == await put(wire, "kept") == 0
-            assert len(list(topics.iterdir())) == 2
+            assert len(list(topics.glob("*-*"))) == 2
             await node.proposer.propose(DeleteTopic(topic_id=topic_id))
-            await until(lambda: len(list(topics.iterdir())) == 1)
+            await until(lambda: len(list(topics.glob("*-*"))) == 1)
         left = topics / f"{topic_id.hex()}-0"
         left.mkdir()
         (left / "0000000001.log").write_bytes(b"what a crash in the middle of the deletion left")

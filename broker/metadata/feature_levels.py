@@ -1,0 +1,63 @@
+"""Raises the cluster's feature level as soon as every registered node supports a higher one. It never falls."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, RegisterNode, SetFeatureLevel, UnregisterNode
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.runtime.tasks import end_task
+from walrusmq.protocol.errors import KafkaError
+
+logger = logging.getLogger("walrusmq.metadata")
+
+RETRY_S = 1.0
+
+
+class FeatureLevels:
+    """Runs on every node. A repeated command has no effect, and the image refuses a level that some node lacks."""
+
+    def __init__(self, image: ClusterImage, proposer: Proposer) -> None:
+        self._image = image
+        self._proposer = proposer
+        self._raising: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Raise the level now if that is possible, and from now on whenever a node registers or leaves."""
+        await self._raise()
+        self._image.subscribe(self._follow)
+        self._raise_soon()
+
+    async def stop(self) -> None:
+        """Stop following the image."""
+        self._image.unsubscribe(self._follow)
+        await end_task(self._raising)
+
+    @property
+    def _wanted(self) -> int | None:
+        level = min(self._image.common_feature_level, FEATURE_LEVEL)
+        return level if level > self._image.feature_level else None
+
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        if isinstance(command, RegisterNode | UnregisterNode):
+            self._raise_soon()
+
+    def _raise_soon(self) -> None:
+        if self._wanted is not None and (self._raising is None or self._raising.done()):
+            self._raising = asyncio.create_task(self._keep_raising(), name="raising the feature level")
+
+    async def _keep_raising(self) -> None:
+        while self._wanted is not None:
+            await asyncio.sleep(RETRY_S)  # a node that has just registered does it first
+            await self._raise()
+
+    async def _raise(self) -> None:
+        if (level := self._wanted) is None:
+            return
+        try:
+            await self._proposer.propose(SetFeatureLevel(level=level))
+        except KafkaError as error:
+            logger.warning("the feature level can't be raised to %d yet: %s", level, error)

@@ -1,0 +1,41 @@
+"""The numbers with which a restored node continues: above all that were given out after its backup.
+
+Nothing in a backup tells how far they went, and the same backup may be restored twice. So they come from the clock,
+at a rate that ordinary use doesn't keep up with. A clock that is behind gives a fixed step instead.
+"""
+
+from __future__ import annotations
+
+from walrusmq.broker.metadata.commands import RaiseFloors
+from walrusmq.broker.metadata.image import HIGHEST_NAMED_EPOCH, ClusterImage
+
+ORIGIN_MS = 1_735_689_600_000
+"""The start of 2025."""
+NUMBERS_PER_MS = 10_000
+"""For offsets and producer ids. They stay exact in JavaScript's numbers until 2053."""
+EPOCH_MS = 500
+"""One leader epoch for each such period. Their 31 bits last until 2058."""
+OFFSET_STEP = 2**31
+"""More offsets than a segment can have."""
+PRODUCER_ID_STEP = 2**20
+EPOCH_STEP = 2**20
+
+
+def offset_beyond(end_offset: int, now_ms: int) -> int:
+    """Where a partition continues whose known records end at ``end_offset``."""
+    by_clock = _number_at(now_ms)
+    return by_clock if by_clock > end_offset else end_offset + OFFSET_STEP
+
+
+def floors_beyond(image: ClusterImage, now_ms: int) -> RaiseFloors:
+    """The command for an image that may be an older copy."""
+    epoch = max((now_ms - ORIGIN_MS) // EPOCH_MS, image.applied_index + EPOCH_STEP)
+    return RaiseFloors(
+        producer_id=max(_number_at(now_ms), image.next_producer_id + PRODUCER_ID_STEP),
+        leader_epoch=min(epoch, HIGHEST_NAMED_EPOCH),
+        offset=offset_beyond(0, now_ms),
+    )
+
+
+def _number_at(now_ms: int) -> int:
+    return (now_ms - ORIGIN_MS) * NUMBERS_PER_MS

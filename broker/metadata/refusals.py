@@ -1,0 +1,53 @@
+"""The errors with which the cluster image refuses a command, besides Kafka's own."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.errors import ErrorCode, KafkaError
+
+
+class StaleRollover(KafkaError):
+    """The segment isn't the open one any more, or not this leader's: somebody else has sealed it."""
+
+    code = ErrorCode.INVALID_UPDATE_VERSION
+
+
+class StaleCompaction(KafkaError):
+    """The segment isn't in the chain any more, or has been compacted since."""
+
+    code = ErrorCode.INVALID_UPDATE_VERSION
+
+
+class StaleMove(KafkaError):
+    """The segment isn't there any more, has been compacted since, or other nodes hold it by now."""
+
+    code = ErrorCode.INVALID_UPDATE_VERSION
+
+
+class StaleIncarnation(KafkaError):
+    """The node has registered again since, or was never registered."""
+
+    code = ErrorCode.STALE_BROKER_EPOCH
+
+
+class NodeNotRegistered(KafkaError):
+    """The cluster has no such node."""
+
+    code = ErrorCode.BROKER_ID_NOT_REGISTERED
+
+
+class NodeRemoved(KafkaError):
+    """The node was removed from the cluster; its id isn't reused."""
+
+    code = ErrorCode.BROKER_ID_NOT_REGISTERED
+
+
+class NodeInUse(KafkaError):
+    """Partitions live on the node: they must be moved away first."""
+
+    code = ErrorCode.POLICY_VIOLATION
+
+
+class FeatureLevelRefused(KafkaError):
+    """The feature level would decrease, or is higher than some node supports."""
+
+    code = ErrorCode.FEATURE_UPDATE_FAILED

@@ -1,0 +1,66 @@
+"""Where a leader epoch ends, also if the metadata knows it by another number than its batches do.
+
+In the first release, an epoch was one less than the id of its first segment. The second release gave some of those
+epochs higher numbers when it replayed the metadata log. But consumers commit the epochs that they find in the batches.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from bisect import bisect_right
+from operator import attrgetter
+
+from walrusmq.broker.metadata.image_parts import PartitionImage
+from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.segments.partition import Partition
+
+READ_TIMEOUT_S = 0.2
+"""How long another node may take to send a batch. Without it, the later of the two possible ends counts."""
+
+
+async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) -> tuple[int, int] | None:
+    """Like `Partition.end_offset_for_epoch`. Raises KafkaError."""
+    found = partition.end_offset_for_epoch(epoch)
+    if found is None:
+        return None
+    sealed = chain.sealed
+    place = bisect_right(sealed, epoch, key=attrgetter("id"))
+    first = sealed[place] if place < len(sealed) else chain.open
+    renumbered = partition.end_offset_for_epoch(first.leader_epoch)
+    if first.id <= epoch or renumbered is None or renumbered[1] <= found[1]:
+        return found
+    following = await _epoch_at(partition, found[1])
+    return found if following is not None and following > epoch else (epoch, renumbered[1])
+
+
+async def _epoch_at(partition: Partition, offset: int) -> int | None:
+    """The epoch of the first batch from this offset on, or None if that can't be read now."""
+    changed = asyncio.Event()
+
+    def wake(_: Partition) -> None:
+        changed.set()
+
+    partition.watch(wake)
+    try:
+        with contextlib.suppress(TimeoutError, KafkaStorageError, OSError):
+            async with asyncio.timeout(READ_TIMEOUT_S):
+                while not partition.is_gone and offset < partition.high_watermark:
+                    if (header := _header_at(partition, offset)) is not None:
+                        return parse_header(header).partition_leader_epoch if len(header) >= HEADER_BYTES else None
+                    changed.clear()
+                    await changed.wait()
+    finally:
+        partition.unwatch(wake)
+    return None
+
+
+def _header_at(partition: Partition, offset: int) -> bytes | None:
+    found = partition.read(offset, 1, minimum_one=True)
+    if found is None or isinstance(found, bytes):
+        return found
+    try:
+        return partition.shared.files.pread(found.handle.fd, HEADER_BYTES, found.position)
+    finally:
+        found.handle.unpin()

@@ -1,0 +1,101 @@
+"""What has happened to a data folder since its last use: a power loss, or a restore of its metadata or its topics."""
+
+from __future__ import annotations
+
+import logging
+from typing import NamedTuple
+
+from walrusmq.segments.files import Files
+from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.small_files import read_whole, write_whole
+from walrusmq.segments.stamps import is_copy, is_other_id, mark_as_copy, stamp
+
+logger = logging.getLogger("walrusmq.segments")
+
+METADATA_FOLDER = "metadata"
+TOPICS_FOLDER = "topics"
+USE_FILE = "segments.use"
+"""Records the boot id and the id of the topics folder at the last start."""
+
+
+class Restored(NamedTuple):
+    """Which parts of a data folder are copies. Clients may have seen more than those hold."""
+
+    metadata: bool = False
+    topics: bool = False
+
+
+def note_use(files: Files, folder: str) -> bool:
+    """Record this start, and return whether the machine may have lost power since the last one. Raises OSError."""
+    boot_id, last_use = files.boot_id(), _last_use(files, folder)
+    use = boot_id, str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
+    if use != last_use:
+        write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
+    return not boot_id or last_use is None or last_use[0] != boot_id
+
+
+def _last_use(files: Files, folder: str) -> tuple[str, str] | None:
+    content = read_whole(files, f"{folder}/{USE_FILE}")
+    if content is None:
+        return None
+    boot_id, _, folder_id = content.decode(errors="replace").partition(" ")
+    return boot_id, folder_id
+
+
+class FolderStamps:
+    """The stamps of both parts of a data folder."""
+
+    def __init__(self, files: Files, folder: str) -> None:
+        self._files = files
+        self._folder = folder
+        self._metadata = f"{folder}/{METADATA_FOLDER}"
+        self._topics = f"{folder}/{TOPICS_FOLDER}"
+        self._lacks_topics = False
+
+    def check(self, *, had_lock: bool) -> Restored:
+        """Find the parts that are copies, before anything else uses them. They stay so until `renew`. Raises OSError.
+
+        ``had_lock`` says whether the folder came with a lock file. A backup has neither that nor the clean
+        marker, which is all that a folder of the first release can tell.
+        """
+        files = self._files
+        is_new = not any(files.exists(each) and files.listdir(each) for each in (self._metadata, self._topics))
+        for each in (self._metadata, self._topics):
+            files.mkdir(each)
+        files.sync_folder(self._folder)
+        restored = Restored() if is_new else self._find_copies(had_lock)
+        if restored.topics and not files.listdir(self._topics) and files.exists(f"{self._folder}/{MARKER_FILE}"):
+            # perhaps a volume isn't mounted: the partitions know their ends, and wait for their files
+            self._lacks_topics, restored = True, restored._replace(topics=False)
+        if restored.metadata:
+            mark_as_copy(files, self._metadata)
+        if restored.topics:
+            mark_as_copy(files, self._topics)
+        if not any(restored):
+            self.renew()
+        return restored
+
+    def _find_copies(self, had_lock: bool) -> Restored:
+        metadata, topics = is_copy(self._files, self._metadata), is_copy(self._files, self._topics)
+        last_use, folder_id = _last_use(self._files, self._folder), self._files.folder_id(self._topics)
+        is_swapped = last_use is not None and is_other_id(last_use[1], folder_id)
+        if metadata is None and topics is None:
+            is_whole = had_lock or self._files.exists(f"{self._folder}/{MARKER_FILE}")
+            is_restored = is_swapped or (last_use is None and not is_whole)
+            return Restored(is_restored, is_restored)
+        if topics is None:  # a first start may have crashed between the two stamps
+            topics = last_use is not None or bool(metadata)
+        return Restored(metadata is not False, topics or is_swapped)
+
+    def renew(self) -> None:
+        """Make both parts count as originals. If the disk refuses, the old stamps stay."""
+        try:
+            stamp(self._files, self._metadata)
+            if not self._lacks_topics:
+                stamp(self._files, self._topics)
+        except OSError as error:
+            logger.warning("%s couldn't be stamped, so the next start may take it for a copy: %s", self._folder, error)
+
+    def mark_as_restored(self) -> None:
+        """Make the next start treat the metadata as an older copy. Raises OSError."""
+        mark_as_copy(self._files, self._metadata)

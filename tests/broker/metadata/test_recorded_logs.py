@@ -1,0 +1,71 @@
+"""A command means for ever what it meant when it was written.
+
+Each file in ``tests/data/metadata_logs`` has encoded commands, and what each one did. Never change these files: give
+the command a new version and a new feature level, and add a file with a log that uses it.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from walrusmq.broker.metadata.commands import COMMAND_TYPES
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.protocol.errors import KafkaError
+
+LOGS = sorted((Path(__file__).parents[2] / "data/metadata_logs").glob("*.jsonl"))
+
+
+def facts_of(image: ClusterImage) -> dict[str, Any]:
+    """What clients and files depend on, as JSON."""
+    facts: dict[str, Any] = {
+        "feature_level": image.feature_level,
+        "next_producer_id": image.next_producer_id,
+        "nodes": [[node.id, node.incarnation, node.is_live] for node in image.nodes.values()],
+        "removed_nodes": sorted(image.removed_nodes),
+        "node_configs": image.node_configs,
+    }
+    for topic in image.topics.values():
+        facts[topic.name] = [topic.id.hex(), topic.configs]
+        facts |= {f"{topic.name}/{index}": asdict(partition) for index, partition in enumerate(topic.partitions)}
+    return json.loads(json.dumps(facts))
+
+
+def recorded_part(found: Any, recorded: Any) -> Any:
+    """Leave out the fields that were added to the image since."""
+    if isinstance(found, dict) and isinstance(recorded, dict) and {"open", "leader"} & recorded.keys():
+        return {key: recorded_part(found[key], value) for key, value in recorded.items()}
+    if isinstance(found, list) and isinstance(recorded, list) and len(found) == len(recorded):
+        return list(map(recorded_part, found, recorded))
+    return found
+
+
+def entries_of(path: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+@pytest.mark.parametrize("path", LOGS, ids=lambda path: path.stem)
+def test_a_recorded_log_gives_the_recorded_image(path: Path) -> None:
+    image, expected = ClusterImage(), {}
+    image.has_zero_epochs = path.stem == "first_release"
+    for index, entry in enumerate(entries_of(path), 1):
+        try:
+            image.apply_entry(index, 1, bytes.fromhex(entry["command"]))
+            error = 0
+        except KafkaError as refusal:
+            error = refusal.code
+        expected = {key: value for key, value in (expected | entry["changes"]).items() if value is not None}
+        for each in (image, ClusterImage.restore(image.snapshot())):
+            found = {key: recorded_part(value, expected.get(key)) for key, value in facts_of(each).items()}
+            assert (error, found) == (entry["error"], expected), f"entry {index}: {entry['name']}"
+
+
+def test_every_version_of_every_command_is_recorded() -> None:
+    entries = [entry for path in LOGS for entry in entries_of(path) if not entry["error"]]
+    recorded = {struct.unpack_from(">hh", bytes.fromhex(entry["command"])) for entry in entries}
+    assert recorded == {(kind.number, version) for kind in COMMAND_TYPES for version in range(len(kind.levels))}

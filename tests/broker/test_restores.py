@@ -1,0 +1,218 @@
+"""However a folder was restored or copied, no offset, leader epoch or producer id is given out again."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from support.chains import no_rollover
+from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings, until
+from support.embedded_clusters import put, roll, three_nodes
+from support.reading import only_partition, read_compacted
+
+from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
+from walrusmq.broker.node import Node
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
+from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
+from walrusmq.protocol.records.batch import Producer
+
+pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
+
+TOPICS = ("used", "idle")
+"""The second one gets its first record, and so its folder, after the backup."""
+
+
+class Given(NamedTuple):
+    """What a new producer got for one record."""
+
+    producer_id: int
+    offset: int
+    epoch: int
+
+
+async def write(node: Node, topic: str, value: bytes, partition: int = 0) -> Given:
+    async with await Wire.to(node) as wire:
+        producer_id = (await wire.ask(InitProducerIdRequest(transactional_id=None), 4)).producer_id
+        batch = batch_of(value, producer=Producer(producer_id, 0, 0))
+        part = only_partition(await wire.ask(produce(topic, batch, partition=partition), 9))
+    assert part.error_code == 0, part.error_message
+    return Given(producer_id, part.base_offset, node.led.by_name[topic][partition].leader_epoch)
+
+
+async def values_from(node: Node, topic: str, offset: int = 0, max_wait_ms: int = 0) -> list[bytes | None]:
+    async with await Wire.to(node) as wire:
+        return [record.value for record in await read_compacted(wire, topic, offset=offset, max_wait_ms=max_wait_ms)]
+
+
+async def with_backup(tmp_path: Path) -> tuple[Path, Path]:
+    """A stopped node's folder and its copy."""
+    async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
+        for topic in TOPICS:
+            await create_topic(wire, topic)
+        await write(node, "used", b"saved")
+    return tmp_path / "data", shutil.copytree(tmp_path / "data", tmp_path / "backup")
+
+
+def replacing(*names: str) -> Callable[[Path, Path], None]:
+    def restore(backup: Path, data: Path) -> None:
+        for name in names:
+            shutil.rmtree(data / name)
+            shutil.copytree(backup / name, data / name)
+
+    return restore
+
+
+def as_documented(backup: Path, data: Path) -> None:
+    shutil.rmtree(data)
+    shutil.copytree(backup, data, ignore=shutil.ignore_patterns("lock", "segments.*"))
+
+
+def over_the_files(backup: Path, data: Path) -> None:
+    shutil.copytree(backup, data, dirs_exist_ok=True)
+
+
+def into_the_emptied_folders(backup: Path, data: Path) -> None:
+    for path in [path for path in data.rglob("*") if path.is_file()]:
+        path.unlink()
+    over_the_files(backup, data)
+
+
+def from_an_older_release(backup: Path, data: Path) -> None:
+    as_documented(backup, data)
+    for path in data.glob("*/stamp"):
+        path.unlink()
+
+
+RESTORES = {
+    "whole": replacing(""),
+    "metadata": replacing("metadata"),
+    "topics": replacing("topics"),
+    **{
+        each.__name__: each for each in (as_documented, over_the_files, into_the_emptied_folders, from_an_older_release)
+    },
+}
+
+
+@pytest.mark.parametrize("restore", RESTORES)
+async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, restore: str) -> None:
+    data, backup = await with_backup(tmp_path)
+    last: dict[str, Given] = {}
+    for run in range(3):
+        if run:
+            RESTORES[restore](backup, data)
+        async with running_node(data) as node:
+            for topic in TOPICS:
+                if run:
+                    assert await values_from(node, topic, last[topic].offset + 1) == [], "a reader reaches the end"
+                given = await write(node, topic, b"new")
+                if run:
+                    assert all(now > before for now, before in zip(given, last[topic], strict=True))
+                    assert await values_from(node, topic, last[topic].offset + 1) == [b"new"]
+                await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
+                last[topic] = await write(node, topic, b"later")
+            assert (await values_from(node, "used"))[0] == b"saved"
+            node.image.check()
+
+
+async def test_only_the_first_start_on_a_copy_leaves_a_gap(tmp_path: Path) -> None:
+    data, backup = await with_backup(tmp_path)
+    for folder in (data, backup):
+        async with running_node(folder) as node:
+            first = await write(node, "used", b"x")
+        assert (first.offset == 1) is (folder == data)
+        for path in folder.rglob("*"):
+            os.chown(path, os.getuid(), os.getgid())  # as Kubernetes does at each mount
+        (folder / "segments.clean").unlink()
+        async with running_node(folder.rename(tmp_path / f"renamed-{folder.name}")) as node:
+            assert (await write(node, "used", b"x"))[1:] == (first.offset + 1, first.epoch)
+
+
+async def test_a_producer_that_outlives_the_restore_continues_and_its_retries_are_recognised(tmp_path: Path) -> None:
+    async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        saved = await write(node, "t", b"saved")
+    async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "copy")) as node, await Wire.to(node) as wire:
+        errors = []
+        for sequence in (0, 50, 60):
+            batch = batch_of(b"%d" % sequence, producer=Producer(saved.producer_id, 0, sequence))
+            errors.append(only_partition(await wire.ask(produce("t", batch), 9)).error_code)
+        assert errors == [0, 0, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
+        assert await values_from(node, "t") == [b"saved", b"50"]
+
+
+async def test_a_partition_that_is_added_again_reuses_no_offset(tmp_path: Path) -> None:
+    data, backup = await with_backup(tmp_path)
+    given = []
+    for folder in (data, backup):
+        async with running_node(folder) as node, await Wire.to(node) as wire:
+            wanted = CreatePartitionsTopic(name="used", count=2, assignments=None)
+            await wire.ask(CreatePartitionsRequest(topics=[wanted], timeout_ms=10_000), 3)
+            given.append(await write(node, "used", b"x", partition=1))
+            node.image.check()
+    assert all(now > before for before, now in zip(*given, strict=True))
+
+
+async def test_a_log_that_comes_back_after_it_was_given_up_is_set_aside(tmp_path: Path) -> None:
+    data, _ = await with_backup(tmp_path)
+    (data / "segments.clean").unlink()
+    (data / "topics").rename(tmp_path / "unmounted")
+    async with running_node(data) as node:
+        assert (await write(node, "used", b"x")).offset > 0
+    shutil.rmtree(data / "topics")
+    (tmp_path / "unmounted").rename(data / "topics")
+    async with running_node(data):
+        assert [b"saved" in path.read_bytes() for path in (data / "topics/set-aside").iterdir()] == [True]
+
+
+async def test_a_restore_during_an_upgrade_gets_its_epochs_once_the_feature_level_rises(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("walrusmq.broker.metadata.feature_levels.RETRY_S", 0.01)
+    with monkeypatch.context() as older:
+        older.setattr("walrusmq.broker.metadata.feature_levels.FEATURE_LEVEL", 1)
+        data, backup = await with_backup(tmp_path)
+        async with running_node(data) as node:
+            incarnation = await node.proposer.propose(RegisterNode(node_id=9, highest_feature_level=1))
+            shutil.copytree(data, backup, dirs_exist_ok=True)
+            for _ in range(5):
+                await node.rollovers.begin(node.led.by_name["used"][0], "recovery")
+            lost = await write(node, "used", b"lost")
+    async with running_node(backup) as node:
+        given = await write(node, "used", b"new")
+        assert node.image.feature_level == 1
+        assert given.offset > lost.offset
+        assert given.producer_id > lost.producer_id
+        await node.proposer.propose(UnregisterNode(node_id=9, incarnation=incarnation))
+        await until(lambda: node.led.by_name["used"][0].leader_epoch > lost.epoch)
+        await no_rollover(node)
+
+
+async def test_a_whole_cluster_that_is_restored_reuses_nothing(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path / "data") as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await create_topic(wire, "t")
+        await roll(nodes, "t", 2)
+        await put(nodes, "t", b"saved")
+        shutil.copytree(tmp_path / "data", tmp_path / "backup", ignore=shutil.ignore_patterns("*.new"))
+        for leader in (3, 1, 2, 3):
+            await roll(nodes, "t", leader)
+        lost = await write(nodes[2], "t", b"lost")
+        addresses = ["{}:{}".format(*node.internal_address) for node in nodes]
+    restored = [
+        Node(settings(tmp_path / "backup" / str(number), internal_listen=address))
+        for number, address in enumerate(addresses, 1)
+    ]
+    try:
+        await asyncio.gather(*(node.start() for node in restored))
+        given = await write(restored[1], "t", b"new")
+        assert all(now > before for now, before in zip(given, lost, strict=True))
+        assert await values_from(restored[1], "t", lost.offset + 1) == [b"new"]
+        assert await values_from(restored[1], "t") == [b"saved", b"new"]
+    finally:
+        await asyncio.gather(*(node.stop() for node in restored))
