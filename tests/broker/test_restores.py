@@ -17,6 +17,7 @@ from support.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
 from walrusmq.broker.node import Node
+from walrusmq.broker.runtime.clock import SystemClock
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
@@ -26,6 +27,16 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
 TOPICS = ("used", "idle")
 """The second one gets its first record, and so its folder, after the backup."""
+BETWEEN_RESTORES_MS = 5000
+"""Epochs stay unique only while they rise less than twice a second between two restores."""
+
+
+class ClockAhead(SystemClock):
+    def __init__(self, ahead_ms: int) -> None:
+        self._ahead_ms = ahead_ms
+
+    def now_ms(self) -> int:
+        return super().now_ms() + self._ahead_ms
 
 
 class Given(NamedTuple):
@@ -106,13 +117,15 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
     for run in range(3):
         if run:
             RESTORES[restore](backup, data)
-        async with running_node(data) as node:
+        async with running_node(data, clock=ClockAhead(run * BETWEEN_RESTORES_MS)) as node:
             for topic in TOPICS:
                 if run:
                     assert await values_from(node, topic, last[topic].offset + 1) == [], "a reader reaches the end"
                 given = await write(node, topic, b"new")
                 if run:
-                    assert all(now > before for now, before in zip(given, last[topic], strict=True))
+                    assert given.producer_id > last[topic].producer_id
+                    assert given.offset > last[topic].offset
+                    assert given.epoch > last[topic].epoch
                     assert await values_from(node, topic, last[topic].offset + 1) == [b"new"]
                 await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
                 last[topic] = await write(node, topic, b"later")

@@ -68,13 +68,14 @@ def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    back_up, restore = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
+    back_up, restore, empty_stamps = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/clients/test_backup.py copies a running node, where cp may miss a temporary file
     terminal.run(back_up)
     copy, serve = restore.splitlines()
     terminal.run(copy)
+    terminal.run(empty_stamps)
     terminal.serve(serve)
     assert terminal.run("walrusmq consume logs") == "before\n"
 
