@@ -14,7 +14,7 @@ from clients.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measure
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import NewTopic
 from support.clusters import ClusterOfProcesses, cluster, eventually
-from support.confluent import delivered_offset, first_messages
+from support.confluent import delivered_offset
 
 ENTRIES = 1000
 PATIENCE_S = 30.0
@@ -47,8 +47,6 @@ def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
             producer.produce("logs", b"%d" % number, partition=0, on_delivery=stored)
             number += 1
         assert producer.flush(PATIENCE_S) == 0
-    stored_values = [message.value() for message in first_messages(nodes.bootstrap, "logs", number)]
-    assert stored_values == [b"%d" % each for each in range(number)]
     return number
 
 

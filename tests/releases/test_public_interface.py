@@ -1,0 +1,62 @@
+"""A program written against a release keeps working: nothing in the listing is removed or changed."""
+
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, create_topic, running_node
+from support.public_interface import breaks, listing, signature
+
+ROOT = Path(__file__).parents[2]
+RELEASED = json.loads((ROOT / "tests" / "data" / "public_interface.json").read_text())
+
+
+def test_the_released_interface_is_still_there():
+    assert breaks(RELEASED, listing(ROOT)) == []
+
+
+def test_the_listing_has_every_kind():
+    kinds = "api command default extra metric pytest python route script setting topic-config"
+    assert {name.split()[0] for name in RELEASED} == set(kinds.split())
+
+
+@pytest.mark.asyncio
+async def test_a_node_serves_the_released_routes(tmp_path):
+    async def status(path):
+        reader, writer = await asyncio.open_connection(*node.http_address)
+        writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        line = await reader.readline()
+        writer.close()
+        return int(line.split()[1])
+
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await status("/no-such-page") == 404
+        for path in (name.split()[1] for name in RELEASED if name.startswith("route ")):
+            assert await status(f"{path}?topic=t&partition=0") == 200, path
+
+
+@pytest.mark.parametrize(
+    ("now", "is_kept"),
+    [
+        (lambda topic, value=None, *, key=None: 0, True),
+        (lambda topic, value=None, extra=1, *, key=None, more=2: 0, True),
+        (lambda topic="t", value=None, key=None: 0, True),
+        (lambda name, value=None, *, key=None: 0, False),
+        (lambda topic, extra=1, value=None, *, key=None: 0, False),
+        (lambda topic, *, value=None, key=None: 0, False),
+        (lambda topic, value=b"", *, key=None: 0, False),
+        (lambda topic, value=None: 0, False),
+        (lambda topic, value=None, *, key=None, needed: 0, False),
+    ],
+)
+def test_only_a_signature_that_takes_the_same_calls_is_compatible(now, is_kept):
+    old = signature(lambda topic, value=None, *, key=None: 0)
+    assert (not breaks({"send": old}, {"send": signature(now)})) == is_kept
+
+
+def test_removals_and_changes_break_and_additions_do_not():
+    old = {"api": [1, 2], "default": "1", "flag": True}
+    assert breaks(old, {"api": [1, 2, 3], "default": "1", "flag": True, "new": True}) == []
+    assert len(breaks(old, {"api": [2, 3], "default": "2"})) == 3
