@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import inspect
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -44,7 +45,7 @@ def test_ctrl_c_interrupts_calls_that_wait_for_a_broker_that_hangs(walrus: Broke
     def interrupt(call: Callable[[], object]) -> None:
         def press_when_it_waits() -> None:
             main = threading.main_thread().ident
-            eventually(lambda: "acquire" in traceback.extract_stack(sys._current_frames()[main], 1)[0].line)
+            eventually(lambda: "ended.acquire" in traceback.extract_stack(sys._current_frames()[main], 1)[0].line)
             pressed.append(time.monotonic())
             signal.pthread_kill(main, signal.SIGINT)
 
@@ -98,3 +99,77 @@ def test_a_client_that_is_not_open_says_so(bootstrap: str) -> None:
         pass
     with pytest.raises(client.Closed, match="isn't open"):
         producer.flush()
+
+
+def test_a_constructor_shows_its_arguments() -> None:
+    assert "group" in inspect.signature(Consumer).parameters
+
+
+PROGRAM = """
+{}
+import atexit, multiprocessing, os, sys, threading
+address, topic = sys.argv[1:]
+atexit.register(lambda: is_late and producer.enqueue(topic, "1"))
+from walrusmq import blocking, client
+
+def advice(call):
+    try:
+        call()
+    except client.ClientError as error:
+        print(error, flush=True)
+
+def unclosed():
+    producer = blocking.Producer(address, linger_ms=20_000)
+    producer.start()
+    producer.enqueue(topic, "0")
+    return producer
+
+def in_a_child(work):
+    child = multiprocessing.get_context("fork").Process(target=work)
+    child.start()
+    child.join()
+
+is_late = False
+{}
+"""
+SITUATIONS = {
+    "the program ends": ("", "unclosed()", "", 1),
+    "a later exit hook sends": ("", "producer, is_late = unclosed(), True", "", 2),
+    "a child process ends": ("", "in_a_child(unclosed)", "", 1),
+    "a record fails at the end": ("", "unclosed().enqueue('no/slashes')", "records were lost", 1),
+    "after a fork": (
+        "",
+        "producer = unclosed(); in_a_child(lambda: (advice(producer.flush), producer.close()))",
+        "create a new one in each process",
+        1,
+    ),
+    "in a delivery callback": (
+        "",
+        "producer = unclosed(); producer.enqueue(topic, '1').add_done_callback(lambda _: advice(producer.flush))",
+        "hand the work to another thread",
+        2,
+    ),
+    "under gevent": (
+        "from gevent import monkey; monkey.patch_all()",
+        "with unclosed() as producer, blocking.Consumer(address, topic, group=topic, on_revoked=print) as consumer:\n"
+        "    producer.close(); print(consumer.getone().value)",
+        "b'0'",
+        1,
+    ),
+    "with a frozen clock": (
+        "import freezegun; freezegun.freeze_time('2020-01-01').start()",
+        "with blocking.Consumer(address, topic) as consumer: print(consumer.getmany(timeout_ms=50))\nunclosed()",
+        "{}",
+        1,
+    ),
+}
+
+
+@pytest.mark.parametrize("situation", SITUATIONS)
+def test_a_call_works_or_gives_advice_and_no_record_is_lost(bootstrap: str, topic: str, situation: str) -> None:
+    first, last, said, stored = SITUATIONS[situation]
+    words = [sys.executable, "-c", PROGRAM.format(first, last), bootstrap, topic]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=60, check=True)
+    assert said in done.stdout + done.stderr if said else not done.stderr
+    with Consumer(bootstrap, topic) as consumer:
+        assert len(list(consumer.read(until="end"))) == stored

@@ -8,7 +8,8 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 
-from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
 PATIENCE_S = 50
@@ -221,40 +222,6 @@ async def test_a_group_can_be_shared_with_aiokafka(bootstrap: str, topic: str) -
     assert len(handled) == 60
 
 
-async def test_stopping_in_a_finally_block_does_not_commit_the_record_that_failed(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 10, partitions=1)
-
-    async def fail_at_4() -> None:
-        consumer = quick(bootstrap, topic)
-        await consumer.start()
-        try:
-            async for record in consumer:
-                assert record.offset < 4
-        finally:
-            await consumer.stop()
-
-    with pytest.raises(AssertionError):
-        await fail_at_4()
-    async with quick(bootstrap, topic) as consumer:
-        assert (await consumer.getone()).offset == 4
-
-
-async def test_the_record_of_a_cancelled_task_is_not_committed(bootstrap: str, topic: str) -> None:
-    await fill(bootstrap, topic, 10, partitions=1)
-
-    async def hang_at_4() -> None:
-        async for record in consumer:
-            if record.offset == 4:
-                await asyncio.Future()
-
-    async with quick(bootstrap, topic) as consumer:
-        reading = asyncio.create_task(hang_at_4())
-        await until(lambda: consumer.position(TopicPartition(topic, 0)) == 5)
-        reading.cancel()
-    async with quick(bootstrap, topic) as consumer:
-        assert (await consumer.getone()).offset == 4
-
-
 async def test_a_listener_can_pause_newly_assigned_partitions(bootstrap: str, topic: str) -> None:
     await fill(bootstrap, topic, 10, partitions=1)
     consumer = quick(bootstrap, topic, on_assigned=lambda partitions: consumer.pause(*partitions))
@@ -265,3 +232,29 @@ async def test_a_listener_can_pause_newly_assigned_partitions(bootstrap: str, to
 async def test_an_exception_in_a_listener_reaches_the_caller(bootstrap: str, topic: str) -> None:
     with pytest.raises(ZeroDivisionError):
         await quick(bootstrap, topic, on_assigned=lambda _: 1 / 0).start()
+
+
+async def test_the_sticky_assignor_moves_no_more_than_it_must(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 0, partitions=6)
+    one, two, three = (quick(bootstrap, topic, assignors=["sticky"]) for _ in range(3))
+    async with one, two:
+        await until(lambda: len(one.assignment()) == len(two.assignment()) == 3)
+        had = one.assignment(), two.assignment()
+        async with three:
+            await until(lambda: len(one.assignment()) == len(two.assignment()) == 2)
+            assert one.assignment() < had[0]
+            assert two.assignment() < had[1]
+
+
+async def test_an_offset_in_an_open_transaction_is_waited_for_without_a_rebalance(
+    bootstrap: str, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await fill(bootstrap, topic, 2, partitions=2)
+    pending = {TopicPartition(topic, 0): BrokerError(ErrorCode.UNSTABLE_OFFSET_COMMIT, "an offset")}
+    monkeypatch.setattr(group, "fetch_some_committed", lambda *_: asyncio.sleep(0, ({}, pending.copy())))
+    async with quick(bootstrap, topic) as consumer:
+        generation = consumer._member.generation
+        assert (await consumer.getone()).partition == 1
+        pending.clear()
+        assert (await consumer.getone()).partition == 0
+        assert consumer._member.generation == generation

@@ -47,7 +47,7 @@ async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstr
         calls.append(record.value)
         if record.value == b"7":
             failed.append(record)
-            raise ValueError("no sevens")
+            raise ValueError("no sevens \ud800" * 100_000)
 
     async with Consumer(bootstrap, topic, group=topic) as consumer:
         await consumer.process(handle, concurrency=4, retries=3, dead_letter=f"{topic}.dead", until="end")
@@ -58,7 +58,7 @@ async def test_a_poison_record_becomes_a_dead_letter_and_the_others_pass(bootstr
     assert letter.header("dead-letter-topic") == topic.encode()
     assert letter.header("dead-letter-partition") == b"%d" % failed[0].partition
     assert letter.header("dead-letter-offset") == b"%d" % failed[0].offset
-    assert letter.header("dead-letter-error") == b"ValueError: no sevens"
+    assert letter.header("dead-letter-error").startswith(rb"ValueError: no sevens \ud800")
     async with Admin(bootstrap) as admin:
         assert sum((await admin.group_offsets(topic)).values()) == 20
 
