@@ -48,12 +48,12 @@ async def latest(wire: Wire, topic: str = "t") -> int:
     return offset
 
 
-async def sees_nothing(observer: Wire) -> None:
-    """Assert over several round trips that no record of ``t-0`` is visible."""
+async def sees_nothing(observer: Wire, after: int = 0) -> None:
+    """Assert over several round trips that no record of ``t-0`` is visible from this offset on."""
     for _ in range(ROUND_TRIPS):
-        data = only_partition(await observer.ask(fetch("t", 0), 12))
-        assert (data.error_code, data.high_watermark, data.last_stable_offset, found_in(data)) == (0, 0, 0, [])
-        assert await latest(observer) == 0
+        data = only_partition(await observer.ask(fetch("t", after), 12))
+        assert (data.error_code, data.high_watermark, data.last_stable_offset, found_in(data)) == (0, after, after, [])
+        assert await latest(observer) == after
 
 
 @pytest.mark.parametrize(("partitions", "batch_bytes"), [(200, 10), (6, 900_000)])
@@ -82,20 +82,23 @@ def test_long_produce_requests_are_appended_in_order_without_waiting_for_each_ot
 
 @pytest.mark.parametrize(("fsync", "configs"), [("batch", {}), ("never", {"flush_messages": "1"})])
 @pytest.mark.parametrize("acks", [1, -1])
+@pytest.mark.parametrize("earlier", [0, 2], ids=["decoded", "fast path"])
 def test_records_are_only_acknowledged_and_visible_after_their_sync(
-    tmp_path: Path, acks: int, fsync: str, configs: dict[str, str]
+    tmp_path: Path, earlier: int, acks: int, fsync: str, configs: dict[str, str]
 ) -> None:
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path, fsync, **configs) as (node, disk, observer), await Wire.to(node) as wire:
+            for number in range(earlier):
+                await wire.ask(produce("t", batch_of(b"%d" % number), acks=acks), 9)
             with disk.held("fdatasync"):
-                for number in range(50):
+                for number in range(earlier, 50):
                     wire.send(produce("t", batch_of(b"%d" % number), acks=acks), 9)
                 await until(lambda: node.metrics.entries_appended == 50)
                 first = asyncio.create_task(wire.receive(produce("t", None), 9))
-                await sees_nothing(observer)
+                await sees_nothing(observer, earlier)
                 assert not first.done()
-            for number in range(50):
-                part = only_partition(await (first if not number else wire.receive(produce("t", None), 9)))
+            for number in range(earlier, 50):
+                part = only_partition(await (first if number == earlier else wire.receive(produce("t", None), 9)))
                 assert (part.error_code, part.base_offset) == (0, number)
             assert await read_all(observer, "t") == [(number, b"%d" % number) for number in range(50)]
 
@@ -137,24 +140,27 @@ def test_a_waiting_fetch_is_woken_by_the_sync_not_by_the_append(tmp_path: Path) 
     asyncio.run(scenario())
 
 
-def test_a_retry_is_not_acknowledged_before_the_original_is_synced(tmp_path: Path) -> None:
+@pytest.mark.parametrize("earlier", [0, 2], ids=["decoded", "fast path"])
+def test_a_retry_is_not_acknowledged_before_the_original_is_synced(tmp_path: Path, earlier: int) -> None:
     async def scenario() -> None:
         async with (
             node_on_a_disk(tmp_path) as (node, disk, observer),
             await Wire.to(node) as first,
             await Wire.to(node) as second,
         ):
+            for _ in range(earlier):
+                await second.ask(produce("t", batch_of(b"x")), 9)
             batch = batch_of(b"once", producer=Producer(7, 0, 0))
             with disk.held("fdatasync"):
                 first.send(produce("t", batch), 9)
-                await until(lambda: node.metrics.entries_appended)
+                await until(lambda: node.metrics.entries_appended > earlier)
                 repeat = asyncio.create_task(second.ask(produce("t", batch), 9))
-                await sees_nothing(observer)
+                await sees_nothing(observer, earlier)
                 assert not repeat.done()
             for answer in (await first.receive(produce("t", None), 9), await repeat):
                 part = only_partition(answer)
-                assert (part.error_code, part.base_offset) == (0, 0)
-            assert await read_all(observer, "t") == [(0, b"once")]
+                assert (part.error_code, part.base_offset) == (0, earlier)
+            assert (await read_all(observer, "t"))[earlier:] == [(earlier, b"once")]
 
     asyncio.run(scenario())
 
@@ -195,7 +201,7 @@ def test_a_timeout_of_zero_still_waits_for_the_sync(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         async with node_on_a_disk(tmp_path) as (node, disk, _), await Wire.to(node) as wire:
-            for offset in range(4):  # all but the first take the fast path for repeated requests
+            for offset in range(4):  # the last two take the fast path
                 with disk.held("fdatasync"):
                     answer = asyncio.create_task(wire.ask(produce("t", batch_of(b"x"), timeout_ms=0), 9))
                     looked_at_deadlines_s = time.monotonic() + 2 * DEADLINE_GRAIN_S

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.reading import only_partition
 
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
@@ -36,18 +37,26 @@ async def error_code(wire: Wire, body: bytes, version: int) -> int:
     return code
 
 
+async def warm_up(wire: Wire, version: int) -> None:
+    """Create the topic, and store three batches. The third is the first to take the fast path."""
+    await create_topic(wire, "t")
+    wire.client_id = "c"
+    for _ in range(3):
+        assert only_partition(await wire.ask(produce("t", INNER), version)).error_code == 0
+
+
 def test_trailing_bytes_do_not_shift_the_batch_of_the_next_request(tmp_path: Path) -> None:
     """The first request has four extra bytes, so the four bytes after its batch size could be mistaken for it."""
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
+            await warm_up(wire, 8)
             size = struct.pack(">i", len(INNER))
             first = start(8) + size + size + bytes(len(INNER) - 4) + bytes(4)
             second = start(8) + size + size + INNER
             assert await error_code(wire, first, 8) == ErrorCode.CORRUPT_MESSAGE
             assert await error_code(wire, second, 8) == ErrorCode.CORRUPT_MESSAGE
-            assert node.led.by_name["t"][0].log_end_offset == 0
+            assert node.led.by_name["t"][0].log_end_offset == 3
 
     asyncio.run(scenario())
 
@@ -58,14 +67,14 @@ def test_tagged_fields_do_not_shift_the_batch_of_the_next_request(version: int, 
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
+            await warm_up(wire, version)
             ones = bytes([70])  # a compact size of 69 bytes, wherever it is read
             first = start(version) + ones * 70 + b"\x01\x07\x01\0\0\0"
             assert await error_code(wire, first, version) != 0
             second = start(version) + ones * 3 + bytes([len(INNER) + 1]) + INNER + bytes(3)
             wire.writer.write(framed(second))
             await wire.reader.read(1)  # a response, or EOF
-            assert node.led.by_name["t"][0].log_end_offset == 0
+            assert node.led.by_name["t"][0].log_end_offset == 3
 
     asyncio.run(scenario())
 

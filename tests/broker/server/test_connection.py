@@ -305,6 +305,8 @@ def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: str) -
             for number in range(20):
                 answer = await wire.receive(produce("t", None), 9)
                 assert answer.responses[0].partition_responses[0].base_offset == number
+            (connection,) = node.listener.connections
+            assert (connection.outgoing.unanswered_bytes, node.listener.memory.used_bytes) == (0, 0)
 
     asyncio.run(scenario())
 
