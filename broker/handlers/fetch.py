@@ -24,7 +24,7 @@ from walrusmq.broker.handlers.fetch_sessions import (
 from walrusmq.broker.runtime.turns import at_once
 from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import FETCH_KEY, handles, handles_long
-from walrusmq.broker.server.outgoing import release as release_parts
+from walrusmq.broker.server.response_writer import release as release_parts
 from walrusmq.protocol.errors import ErrorCode, KafkaError, OffsetOutOfRange
 from walrusmq.protocol.messages.fetch import (
     EpochEndOffset,

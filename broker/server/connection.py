@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, cast
 
 from walrusmq.broker.runtime.sockets import has_hung_up, is_loopback, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.broker.server.handling import PRODUCE_KEY
-from walrusmq.broker.server.outgoing import Outgoing, Slot
 from walrusmq.broker.server.refusals import describe_first_bytes
 from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
@@ -23,6 +22,7 @@ from walrusmq.broker.server.request_memory import (
     Buffer,
     enlarged,
 )
+from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Connection(asyncio.BufferedProtocol):
         self.dispatcher = dispatcher
         self.memory = listener.memory
         self._transport: asyncio.Transport | None = None
-        self.outgoing = Outgoing(self, listener.metrics)
+        self.outgoing = ResponseWriter(self, listener.metrics)
         self.peer = ""
         self.peer_host = ""
         self._is_on_this_machine: bool | None = None
@@ -127,17 +127,15 @@ class Connection(asyncio.BufferedProtocol):
         # uvloop's transports have the same methods as asyncio.Transport, but another base class
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
-        transport.set_write_buffer_limits(high=0)
+        self.outgoing.begin(transport)
         peer = transport.get_extra_info("peername") or ("?", 0)
         local = transport.get_extra_info("sockname") or ("127.0.0.1", 0)
         self.peer_host = peer[0]
         self.sender = sender_id(*peer[:2])
         self.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
         self.local_host, self.local_port = local[0], local[1]
-        socket = transport.get_extra_info("socket")
-        self.outgoing.begin(transport, socket.fileno(), self._listener.loop)
         if is_loopback(self.peer_host):
-            send_unpaced(socket)
+            send_unpaced(transport.get_extra_info("socket"))
         self.last_request_at = self._listener.clock.monotonic()
         self._listener.opened(self)
 
@@ -301,6 +299,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def _wait_for_rest(self) -> None:
         """Ask the kernel to wake the loop once for the rest of a large frame, instead of once for each packet."""
+        if self.outgoing.is_encrypted:  # the TLS layer may already hold a part of what is missing
+            return
         missing = self._frame_need - self._frame_have
         low_water = min(missing, FIRST_BUFFER_BYTES) if missing > PACKET_BYTES else 1
         if low_water != self._low_water and self._transport is not None and not self.is_closing:

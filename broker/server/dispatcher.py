@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from struct import Struct
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from walrusmq.broker.runtime.waits import Deferred
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.server.connection import Connection
-    from walrusmq.broker.server.outgoing import Slot
+    from walrusmq.broker.server.response_writer import Slot
     from walrusmq.metrics.counters import Metrics
 
 logger = logging.getLogger("walrusmq.dispatcher")
@@ -97,12 +98,7 @@ class Dispatcher:
                 return
             if outcome is not None:
                 self._request_counts[repeated.route.api_key] += 1
-                if type(outcome) is bytes:
-                    connection.outgoing.add_frame(outcome)
-                elif type(outcome) is Deferred:
-                    self._answer_later(connection, repeated.route, repeated.correlation_id, outcome, end - start)
-                else:
-                    self._deliver(connection, repeated.route, repeated.correlation_id, outcome, end - start)
+                self._respond(connection, None, repeated.route, repeated.correlation_id, end - start, outcome)
                 return
         self._serve(connection, view[start:end])
 
@@ -145,33 +141,44 @@ class Dispatcher:
         except Exception:
             self._failed(connection, route, None)
             return
-        self._deliver(connection, route, correlation_id, outcome, len(frame))
+        self._respond(connection, None, route, correlation_id, len(frame), outcome)
 
-    def _deliver(
-        self, connection: Connection, route: Route, correlation_id: int, outcome: Any, request_bytes: int
+    def _respond(
+        self,
+        connection: Connection,
+        slot: Slot | None,
+        route: Route,
+        correlation_id: int,
+        request_bytes: int,
+        outcome: Any,
     ) -> None:
-        """Answer with what a handler has returned."""
-        kind = type(outcome)
-        if kind is EncodedResponse:
-            body = outcome.body
-            connection.outgoing.add([route.pack_header(route.prefix_bytes + len(body), correlation_id), body])
+        """Respond with a handler's outcome. If that takes longer, reserve a slot, and come back here with it."""
+        outgoing, kind = connection.outgoing, type(outcome)
+        if kind is bytes:  # a whole frame
+            outgoing.add([outcome], slot)
         elif kind is Deferred:
-            self._answer_later(connection, route, correlation_id, outcome, request_bytes)
-        elif kind is route.response:
-            try:
-                connection.outgoing.add(self._encode(route, correlation_id, outcome))
-            except LongMessage:
-                slot = connection.outgoing.reserve(request_bytes, route.is_produce)
-                self._fill_in_turns(connection, slot, route, correlation_id, outcome)
-            except Exception:
-                self._failed(connection, route, None)
-        elif asyncio.iscoroutine(outcome):
-            slot = connection.outgoing.reserve(request_bytes, route.is_produce)
-            self._run(connection, slot, route, correlation_id, outcome)
+            slot = slot or outgoing.reserve(request_bytes, route.is_produce)
+            outcome.when_done(partial(self._respond, connection, slot, route, correlation_id, request_bytes))
+        elif kind is list:  # a frame that was encoded in turns
+            outgoing.add(outcome, slot)
+        elif outcome is NO_ANSWER:
+            if slot is not None:
+                outgoing.add([], slot)
         elif outcome is CLOSE_CONNECTION:
-            connection.close_in_turn(None)
+            connection.close_in_turn(slot)
+        elif kind is CoroutineType:
+            slot = slot or outgoing.reserve(request_bytes, route.is_produce)
+            self._run(connection, slot, route, correlation_id, outcome)
         else:
-            assert outcome is NO_ANSWER, f"a {API_BY_KEY[route.api_key].name} handler returned {outcome!r}"
+            try:
+                parts = self._encode(route, correlation_id, outcome)
+            except LongMessage:
+                encoding = self._encode_in_turns(route, correlation_id, outcome)
+                self._respond(connection, slot, route, correlation_id, request_bytes, encoding)
+            except Exception:
+                self._failed(connection, route, slot)
+            else:
+                outgoing.add(parts, slot)
 
     def _prepare(self, connection: Connection, frame: memoryview) -> tuple[Route, RequestContext, int] | None:
         """Read a header that differs from the last one of its connection. None if the request can't be served."""
@@ -227,6 +234,7 @@ class Dispatcher:
         if type(response) is EncodedResponse:
             body = response.body
             return [route.pack_header(route.prefix_bytes + len(body), correlation_id), body]
+        assert type(response) is route.response, f"a {API_BY_KEY[route.api_key].name} handler returned {response!r}"
         parts: list[Any] = [b""]
         route.encode_parts(response, parts, SHORT_ELEMENTS)
         if route.counts_errors:
@@ -239,12 +247,6 @@ class Dispatcher:
         parts: list[Any] = [b""]
         await self._turns.run(codec(route.response, route.version).encode_in_steps(response, parts))
         return _with_header(parts, route, correlation_id)
-
-    def _answer_later(
-        self, connection: Connection, route: Route, correlation_id: int, deferred: Deferred, request_bytes: int
-    ) -> None:
-        slot = connection.outgoing.reserve(request_bytes, route.is_produce)
-        deferred.when_done(partial(self._fill, connection, slot, route, correlation_id))
 
     def _serve_long(
         self,
@@ -299,44 +301,18 @@ class Dispatcher:
             if error is not None:
                 logger.error("a %s request failed", API_BY_KEY[route.api_key].name, exc_info=error)
                 connection.close_in_turn(slot)
-            elif type(task.result()) is Deferred:
-                if route.is_produce:
-                    connection.outgoing.let_produce_follow()
-                task.result().when_done(partial(self._fill, connection, slot, route, correlation_id))
-            elif task is self._turns.large_response.holder and type(task.result()) is route.response:
-                encoding = self._fill_in_turns(connection, slot, route, correlation_id, task.result())
-                self._turns.large_response.pass_to(encoding)
-            else:
-                self._fill(connection, slot, route, correlation_id, task.result())
+                return
+            outcome = task.result()
+            if task is self._turns.large_response.holder and type(outcome) is route.response:
+                encoding = self._encode_in_turns(route, correlation_id, outcome)
+                self._turns.large_response.pass_to(self._run(connection, slot, route, correlation_id, encoding))
+                return
+            if type(outcome) is Deferred and route.is_produce:
+                connection.outgoing.let_produce_follow()
+            self._respond(connection, slot, route, correlation_id, slot.request_bytes, outcome)
 
         task.add_done_callback(done)
         return task
-
-    def _fill_in_turns(
-        self, connection: Connection, slot: Slot, route: Route, correlation_id: int, response: Any
-    ) -> asyncio.Task[Any]:
-        encoding = self._encode_in_turns(route, correlation_id, response)
-        return self._run(connection, slot, route, correlation_id, encoding)
-
-    def _fill(self, connection: Connection, slot: Slot, route: Route, correlation_id: int, response: Any) -> None:
-        if type(response) is bytes:
-            connection.outgoing.fill(slot, [response])
-        elif type(response) is list:
-            connection.outgoing.fill(slot, response)
-        elif response is NO_ANSWER:
-            connection.outgoing.fill(slot, [])
-        elif response is CLOSE_CONNECTION:
-            connection.close_in_turn(slot)
-        else:
-            try:
-                parts = self._encode(route, correlation_id, response)
-            except LongMessage:
-                self._fill_in_turns(connection, slot, route, correlation_id, response)
-                return
-            except Exception:
-                self._failed(connection, route, slot)
-                return
-            connection.outgoing.fill(slot, parts)
 
     def _failed(self, connection: Connection, route: Route, slot: Slot | None) -> None:
         """Log an exception that no handler should raise, and close the connection. The node keeps running."""

@@ -1,7 +1,7 @@
 """Request timing: samples for ``/metrics``, and the slow-request log.
 
-Tracing is too expensive for every request, and even asking "is it on?" would slow down the hot path. So a `Tracer`
-takes the dispatcher's place on the connections that it traces, and steps out again when it is done.
+Tracing is too expensive for every request. So a `Tracer` takes the dispatcher's place on the connections that it
+traces, and steps out again when it is done.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ import random
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
-from walrusmq.broker.server.outgoing import Outgoing, Slot
 from walrusmq.broker.server.refusals import LogBudget
+from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.messages import API_BY_KEY
 
 if TYPE_CHECKING:
@@ -113,9 +113,8 @@ class Tracer:
             return
         slot = outgoing.slots[-1] if outgoing.slots and outgoing.slots[-1] is not last_slot else None
         trace = Trace(api.name, end - start, slot, connection.last_request_at, self.now(), self.synced_s())
-        if outgoing.traces is None:
+        if not isinstance(outgoing.traces, Traces):
             outgoing.traces = Traces(self, connection)
-            outgoing.__class__ = TracedOutgoing
         outgoing.traces.add(trace)
 
     def record(self, trace: Trace, connection: Connection) -> None:
@@ -187,38 +186,4 @@ class Traces:
             self._tracer.record(trace, self._connection)
         self._sending.clear()
         if not self._waiting:
-            outgoing = self._connection.outgoing
-            outgoing.traces, outgoing.__class__ = None, Outgoing
-
-
-class TracedOutgoing(Outgoing):
-    """The class of a connection's `Outgoing` while it has traces.
-
-    A call may finish the last trace and change the class back, so these methods can't use ``super()``.
-    """
-
-    __slots__ = ()
-
-    def fill(self, slot: Slot, parts: list[Any]) -> None:
-        if not self._client.is_closing:
-            slot.is_ready = True
-            cast(Traces, self.traces).note_ready()
-        Outgoing.fill(self, slot, parts)
-        _note_sent(self)
-
-    def flush(self) -> None:
-        Outgoing.flush(self)
-        _note_sent(self)
-
-    def pump(self) -> None:
-        Outgoing.pump(self)
-        _note_sent(self)
-
-    def clear(self) -> None:
-        cast(Traces, self.traces).note_closed()
-        Outgoing.clear(self)
-
-
-def _note_sent(outgoing: Outgoing) -> None:
-    if outgoing.traces is not None:
-        outgoing.traces.note_sent()
+            self._connection.outgoing.traces = None

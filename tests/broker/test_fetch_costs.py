@@ -8,7 +8,7 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 
 from walrusmq.broker.handlers import fetch_sessions
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions, PartitionKey, WantedPartition
-from walrusmq.broker.server.outgoing import REFILL_BYTES
+from walrusmq.broker.server.response_writer import REFILL_BYTES
 from walrusmq.protocol.errors import FetchSessionIdNotFound
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Route
-from walrusmq.broker.server.outgoing import release
+from walrusmq.broker.server.response_writer import release
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.messages.fetch import FetchResponse

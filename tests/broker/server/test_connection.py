@@ -17,7 +17,7 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.reading import only_partition, read_all
 
 from walrusmq.broker.runtime import sockets
-from walrusmq.broker.server.outgoing import HAS_SENDFILE
+from walrusmq.broker.server.response_writer import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
 

@@ -18,8 +18,8 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker import node as node_module
 from walrusmq.broker.runtime import sockets
 from walrusmq.broker.server import listener
-from walrusmq.broker.server.outgoing import Outgoing
 from walrusmq.broker.server.request_memory import ELEMENTS_PER_LOT, BufferPool
+from walrusmq.broker.server.response_writer import ResponseWriter
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
@@ -358,15 +358,15 @@ def test_each_connection_is_flushed_once_and_a_failure_only_affects_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     sent: list[int] = []
-    flush = Outgoing.flush
+    flush = ResponseWriter.flush
 
-    def noted(outgoing: Outgoing) -> None:
+    def noted(outgoing: ResponseWriter) -> None:
         sent.append(id(outgoing))
         if outgoing is unlucky:
             raise RuntimeError("a defect")
         flush(outgoing)
 
-    unlucky: Outgoing | None = None
+    unlucky: ResponseWriter | None = None
 
     async def scenario() -> None:
         nonlocal unlucky
@@ -376,7 +376,7 @@ def test_each_connection_is_flushed_once_and_a_failure_only_affects_its_own(
                 wires.append(await Wire.to(node))
                 assert (await wires[-1].ask(HELLO, 3)).error_code == 0
             unlucky = next(iter(node.listener.connections)).outgoing
-            monkeypatch.setattr(Outgoing, "flush", noted)
+            monkeypatch.setattr(ResponseWriter, "flush", noted)
             for wire in wires:
                 wire.send(HELLO, 3)
             answers = await asyncio.gather(*(wire.receive(HELLO, 3) for wire in wires), return_exceptions=True)

@@ -14,7 +14,6 @@ from support.live_events import get
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.server.dispatcher import Dispatcher
-from walrusmq.broker.server.outgoing import Outgoing
 from walrusmq.broker.server.tracing import MAX_LINES_PER_S, SAMPLED_REQUESTS
 from walrusmq.metrics.catalogue import REQUEST_PHASES
 
@@ -94,4 +93,4 @@ async def test_a_scrape_starts_sampling_and_other_requests_take_the_plain_path(
             await wire.ask(PRODUCE, 9)
         assert sum(phase(node, "Produce", "disk").counts) == SAMPLED_REQUESTS
         (connection,) = node.listener.connections
-        assert (type(connection.dispatcher), type(connection.outgoing)) == (Dispatcher, Outgoing)
+        assert (type(connection.dispatcher), connection.outgoing.traces) == (Dispatcher, None)

@@ -1,4 +1,8 @@
-"""The answers to one client: kept in the order of its requests, and sent as fast as it reads them."""
+"""Writes the responses to one client: in the order of its requests, and as fast as it reads them.
+
+Nothing else writes to a client's socket. For speed, a plain connection is written with ``os.write`` and ``sendfile``.
+These would bypass TLS, so an encrypted one gets everything through its transport, and file regions are copied.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +15,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from walrusmq.protocol.frames import FileRegion
 
 if TYPE_CHECKING:
-    from walrusmq.broker.server.tracing import Traces
     from walrusmq.metrics.counters import Metrics
 
 #: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
 MAX_SENT_PER_TURN_BYTES = 1 << 22
 #: File regions up to this size are read, and sent together with their neighbours: one system call instead of three.
 COPIED_REGION_BYTES = 1 << 15
-#: How much is read from a file at a time if sendfile can't be used. A client that doesn't read holds this much memory.
+#: How much is copied or encrypted at a time. A client that doesn't read holds this much memory.
 REFILL_BYTES = 1 << 17
 #: Small pieces are joined up to about this size.
 JOINED_BYTES = 1 << 20
@@ -30,7 +33,7 @@ HAS_SENDFILE = hasattr(os, "sendfile") and os.uname().sysname == "Linux"
 
 
 class Client(Protocol):
-    """What `Outgoing` needs of its connection."""
+    """What `ResponseWriter` needs of its connection."""
 
     is_closing: bool
 
@@ -59,6 +62,16 @@ class Client(Protocol):
         ...
 
 
+class Observer(Protocol):
+    """Follows the responses of a connection while its requests are traced."""
+
+    def note_ready(self) -> None: ...
+
+    def note_sent(self) -> None: ...
+
+    def note_closed(self) -> None: ...
+
+
 class Slot:
     """A response's position in its connection's queue."""
 
@@ -78,7 +91,7 @@ def release(parts: Iterable[Any]) -> None:
             part.handle.unpin()
 
 
-class Outgoing:
+class ResponseWriter:
     """Sends the answers to one client.
 
     If an answer takes longer, a slot keeps its place, and the answers to later requests wait behind it.
@@ -86,10 +99,10 @@ class Outgoing:
 
     __slots__ = (
         "_client",
-        "_loop",
         "_metrics",
         "_socket_fd",
         "_transport",
+        "is_encrypted",
         "is_exclusive",
         "is_paused",
         "is_produce_only",
@@ -103,9 +116,9 @@ class Outgoing:
     def __init__(self, client: Client, metrics: Metrics) -> None:
         self._client = client
         self._metrics = metrics
-        self._loop: asyncio.AbstractEventLoop
         self._transport: asyncio.Transport | None = None
         self._socket_fd = -1
+        self.is_encrypted = False
         #: Pieces that can be sent now, and answers that aren't ready or wait behind one that isn't.
         self.parts: deque[Any] = deque()
         self.slots: deque[Slot] = deque()
@@ -117,12 +130,17 @@ class Outgoing:
         self.is_paused = False
         #: Whether the next turn of the event loop sends the rest.
         self.is_turn_due = False
-        #: Set while requests are traced. Then `fill`, `flush`, `pump` and `clear` report to it (see `tracing`).
-        self.traces: Traces | None = None
+        self.traces: Observer | None = None
 
-    def begin(self, transport: asyncio.Transport, socket_fd: int, loop: asyncio.AbstractEventLoop) -> None:
-        """Send to this socket from now on."""
-        self._transport, self._socket_fd, self._loop = transport, socket_fd, loop
+    def begin(self, transport: asyncio.Transport) -> None:
+        """Send to this transport from now on. It must pause the writer as soon as it has to buffer anything."""
+        self._transport = transport
+        self.is_encrypted = transport.get_extra_info("sslcontext") is not None
+        if self.is_encrypted:
+            transport.set_write_buffer_limits(high=1, low=0)  # it pauses at the limit, and a plain one above it
+        else:
+            transport.set_write_buffer_limits(high=0)
+            self._socket_fd = transport.get_extra_info("socket").fileno()
 
     def stop(self) -> None:
         """Send nothing more."""
@@ -130,6 +148,8 @@ class Outgoing:
 
     def clear(self) -> None:
         """Drop all answers: the connection is closed."""
+        if self.traces is not None:
+            self.traces.note_closed()
         self.stop()
         for slot in self.slots:
             release(slot.parts)
@@ -137,26 +157,24 @@ class Outgoing:
         release(self.parts)
         self.parts.clear()
 
-    def add_frame(self, frame: bytes) -> None:
-        """Add an answer that consists of one piece."""
-        if self.slots:
-            self.add([frame])
-        else:
-            self.parts.append(frame)
-
-    def add(self, parts: list[Any]) -> None:
-        """Add an answer. It can be sent at once, unless an earlier one isn't ready."""
-        if self.slots:
-            slot = Slot(0)
-            slot.parts, slot.is_ready = parts, True
-            self.slots.append(slot)
-        else:
+    def add(self, parts: list[Any], slot: Slot | None = None) -> None:
+        """Add a response, in its reserved slot or else behind all others. Without parts, nothing is sent for it."""
+        if slot is None and not self.slots:
             self.parts.extend(parts)
+        elif self._client.is_closing:
+            release(parts)
+        else:
+            slot = slot or self._append_slot(0)
+            slot.parts = parts
+            self._set_ready(slot)
 
     def reserve(self, request_bytes: int, is_produce: bool) -> Slot:
         """Reserve a slot for a response that isn't ready yet."""
         self.is_produce_only = is_produce and (self.is_produce_only or not self.slots)
         self.is_exclusive = not is_produce
+        return self._append_slot(request_bytes)
+
+    def _append_slot(self, request_bytes: int) -> Slot:
         slot = Slot(request_bytes)
         self.slots.append(slot)
         self.unanswered_bytes += request_bytes
@@ -167,26 +185,20 @@ class Outgoing:
         self.is_exclusive, self.is_produce_only = False, True
         self._client.answered()
 
-    def fill(self, slot: Slot, parts: list[Any]) -> None:
-        """Add the answer for a reserved place. An empty one means that the request gets no answer."""
-        if self._client.is_closing:
-            release(parts)
-            return
-        slot.parts, slot.is_ready = parts, True
-        if self.slots and self.slots[0] is slot:
-            self._advance()
-
     def close_in_turn(self, slot: Slot | None) -> None:
         """Close the connection once all earlier answers have been sent, in place of the answer in this slot."""
-        if slot is None:
-            slot = Slot(0)
-            self.slots.append(slot)
-        slot.closes = slot.is_ready = True
-        if self.slots and self.slots[0] is slot:
-            self._advance()
+        slot = slot or self._append_slot(0)
+        slot.closes = True
+        self._set_ready(slot)
 
-    def _advance(self) -> None:
+    def _set_ready(self, slot: Slot) -> None:
+        """If no earlier response is missing, queue this one for sending, with the ready ones behind it."""
+        slot.is_ready = True
         slots = self.slots
+        if not slots or slots[0] is not slot:
+            return
+        if self.traces is not None:
+            self.traces.note_ready()
         while slots and slots[0].is_ready:
             slot = slots.popleft()
             if slot.closes:
@@ -198,15 +210,19 @@ class Outgoing:
         if not slots:
             self.is_exclusive = self.is_produce_only = False
         self._client.answered()
+        if self.traces is not None:
+            self.traces.note_sent()
 
     def flush(self) -> None:
         """Send what is ready, as far as the socket takes it."""
         outgoing = self.parts
         if outgoing and not self.is_paused:
-            if len(outgoing) == 1 and type(outgoing[0]) is bytes:
+            if len(outgoing) == 1 and type(outgoing[0]) is bytes and not self.is_encrypted:
                 self._send(outgoing.popleft())
             else:
                 self.pump()
+        if self.traces is not None:
+            self.traces.note_sent()
 
     def pump(self) -> None:
         """Send what may go out now: small pieces together in one call, large file regions without a copy."""
@@ -220,7 +236,9 @@ class Outgoing:
                 budget -= self._send_small_pieces()
             if budget <= 0 and outgoing:
                 self.go_on_next_turn()
-                return
+                break
+        if self.traces is not None:
+            self.traces.note_sent()
 
     def _send_small_pieces(self) -> int:
         """Send the pieces before the next large region, up to the join limit. Returns how much that is."""
@@ -236,6 +254,9 @@ class Outgoing:
                 if piece is None:
                     return copied
                 copied += len(piece)
+            elif self.is_encrypted and len(piece) > REFILL_BYTES:
+                piece, outgoing[0] = memoryview(piece)[:REFILL_BYTES], memoryview(piece)[REFILL_BYTES:]
+                copied += REFILL_BYTES
             else:
                 outgoing.popleft()
             pieces.append(piece)
@@ -247,7 +268,7 @@ class Outgoing:
         size = len(data)
         self._metrics.bytes_sent += size
         try:  # the transport's buffer is empty, or writing would be paused: bypass it
-            sent = os.write(self._socket_fd, data)
+            sent = 0 if self.is_encrypted else os.write(self._socket_fd, data)
         except BlockingIOError:
             sent = 0
         except OSError as error:
@@ -261,7 +282,7 @@ class Outgoing:
         """Send from the first region. Returns the number of bytes sent."""
         sent = 0
         copied_bytes = REFILL_BYTES
-        if HAS_SENDFILE:
+        if HAS_SENDFILE and not self.is_encrypted:
             count = min(region.size, MAX_SENT_PER_TURN_BYTES)
             try:
                 sent = os.sendfile(self._socket_fd, region.handle.fd, region.position, count)
