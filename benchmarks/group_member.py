@@ -9,15 +9,12 @@ import asyncio
 import struct
 from typing import Any
 
-from walrusmq.protocol.codec import codec
+from benchmarks.requests import CLIENT_ID
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.frames import request_header_version, response_header_version
-from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
+from walrusmq.protocol.frames import decode_response, encode_request
 from walrusmq.protocol.messages.heartbeat import HeartbeatRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse
-from walrusmq.protocol.schema import schema_of
 
 JOIN_VERSION = 7
 SYNC_VERSION = 5
@@ -33,16 +30,6 @@ SIZE_BYTES = 4
 #: Size, correlation id, tagged fields, throttle time.
 HEARTBEAT_ERROR_AT = SIZE_BYTES + 4 + 1 + 4
 ANSWER_TIMEOUT_S = 60.0
-
-
-def frame(request: Any, version: int) -> bytes:
-    """A request as it goes over the wire."""
-    key = schema_of(type(request)).api_key
-    assert key is not None
-    header = RequestHeader(api_key=key, api_version=version, correlation_id=1, client_id="benchmark")
-    body = codec(RequestHeader, request_header_version(key, version)).encode(header)
-    body += codec(type(request), version).encode(request)
-    return struct.pack(">i", len(body)) + body
 
 
 class Connection(asyncio.Protocol):
@@ -85,13 +72,9 @@ class Connection(asyncio.Protocol):
 
     async def ask(self, request: Any, version: int) -> Any:
         """Send a request, and return its decoded answer."""
-        key = schema_of(type(request)).api_key
-        assert key is not None
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
-            received = await self.exchange(frame(request, version))
-        _, end = codec(ResponseHeader, response_header_version(key, version)).decode(received, SIZE_BYTES)
-        response, _ = codec(API_BY_KEY[key].response, version).decode(received, end)
-        return response
+            received = await self.exchange(encode_request(request, version, 1, CLIENT_ID))
+        return decode_response(received[SIZE_BYTES:], request.SCHEMA.api_key, version)[0]
 
     def close(self) -> None:
         self._transport.close()
@@ -168,7 +151,5 @@ class Member:
         return response
 
     def _heartbeat_frame(self) -> bytes:
-        return frame(
-            HeartbeatRequest(group_id=self.group_id, generation_id=self.generation, member_id=self.member_id),
-            HEARTBEAT_VERSION,
-        )
+        request = HeartbeatRequest(group_id=self.group_id, generation_id=self.generation, member_id=self.member_id)
+        return encode_request(request, HEARTBEAT_VERSION, 1, CLIENT_ID)

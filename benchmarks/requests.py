@@ -6,15 +6,11 @@ response's error code depends only on the topic name.
 
 from __future__ import annotations
 
-import struct
 import time
-from typing import Any
 
 from benchmarks.one_in_flight import Request
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.frames import request_header_version
+from walrusmq.protocol.frames import encode_request
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from walrusmq.protocol.messages.headers import RequestHeader
 from walrusmq.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -23,15 +19,16 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Record, encode_batch
 
+CLIENT_ID = "benchmark"
 VALUE_BYTES = 100
-PRODUCE_KEY, PRODUCE_VERSION = 0, 8
+PRODUCE_VERSION = 8
 #: Size, correlation id, count of topics, the name's length, count of partitions, index.
 PRODUCE_ERROR_AT = 4 + 4 + 4 + 2 + 4 + 4
-FETCH_KEY, FETCH_VERSION = 1, 11
+FETCH_VERSION = 11
 #: Size, correlation id, throttle time, error code, session id, and then as above.
 FETCH_ERROR_AT = 4 + 4 + 4 + 2 + 4 + 4 + 2 + 4 + 4
 FETCH_BYTES = 1000
-ALTER_KEY, ALTER_VERSION = 44, 0
+ALTER_VERSION = 0
 #: Size, correlation id, throttle time, count of resources.
 ALTER_ERROR_AT = 4 + 4 + 4 + 4
 TOPIC_RESOURCE = 2
@@ -44,7 +41,7 @@ def produce_one(topic: str, partition: int, acks: int) -> Request:
     data = PartitionProduceData(index=partition, records=encode_batch([record]))
     topic_data = [TopicProduceData(name=topic, partition_data=[data])]
     body = ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=topic_data)
-    return Request(_frame(PRODUCE_KEY, PRODUCE_VERSION, body), PRODUCE_ERROR_AT + len(topic.encode()))
+    return Request(encode_request(body, PRODUCE_VERSION, 1, CLIENT_ID), PRODUCE_ERROR_AT + len(topic.encode()))
 
 
 def fetch_at(topic: str, offset: int) -> Request:
@@ -52,7 +49,7 @@ def fetch_at(topic: str, offset: int) -> Request:
     partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
     topics = [FetchTopic(topic=topic, partitions=[partition])]
     body = FetchRequest(max_wait_ms=500, min_bytes=1, max_bytes=FETCH_BYTES, topics=topics)
-    return Request(_frame(FETCH_KEY, FETCH_VERSION, body), FETCH_ERROR_AT + len(topic.encode()))
+    return Request(encode_request(body, FETCH_VERSION, 1, CLIENT_ID), FETCH_ERROR_AT + len(topic.encode()))
 
 
 def alter_retention(topic: str, retention_ms: int) -> Request:
@@ -60,11 +57,4 @@ def alter_retention(topic: str, retention_ms: int) -> Request:
     config = AlterableConfig(name="retention.ms", config_operation=SET, value=str(retention_ms))
     resource = AlterConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=topic, configs=[config])
     body = IncrementalAlterConfigsRequest(resources=[resource])
-    return Request(_frame(ALTER_KEY, ALTER_VERSION, body), ALTER_ERROR_AT)
-
-
-def _frame(key: int, version: int, request: Any) -> bytes:
-    header = RequestHeader(api_key=key, api_version=version, correlation_id=1, client_id="benchmark")
-    body = codec(RequestHeader, request_header_version(key, version)).encode(header)
-    body += codec(type(request), version).encode(request)
-    return struct.pack(">i", len(body)) + body
+    return Request(encode_request(body, ALTER_VERSION, 1, CLIENT_ID), ALTER_ERROR_AT)

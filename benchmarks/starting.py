@@ -14,11 +14,9 @@ from confluent_kafka.cimpl import NewTopic
 from benchmarks.process import cpu_s, resident_mb
 from benchmarks.target import PATIENCE_S, Target, logged, serve_command, spawn
 from benchmarks.throughput import Figure
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.messages.headers import RequestHeader
+from walrusmq.protocol.frames import encode_request
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
-METADATA_KEY = 3
 METADATA_VERSION = 8
 IDLE_S = 5.0
 #: Below the ephemeral port range.
@@ -76,14 +74,10 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 def _answers(address: str) -> bool:
     """Whether a Metadata request gets an answer."""
-    header = RequestHeader(api_key=METADATA_KEY, api_version=METADATA_VERSION, correlation_id=1, client_id="start")
-    body = codec(RequestHeader, 1).encode(header) + codec(MetadataRequest, METADATA_VERSION).encode(
-        MetadataRequest(topics=[])
-    )
     host, port = address.rsplit(":", 1)
     try:
         with socket.create_connection((host, int(port)), PATIENCE_S) as connection:
-            connection.sendall(len(body).to_bytes(4, "big") + body)
+            connection.sendall(encode_request(MetadataRequest(topics=[]), METADATA_VERSION, 1, "start"))
             return len(connection.recv(4)) == 4
     except ConnectionError:
         return False

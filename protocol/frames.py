@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable, Iterator
 from typing import Any, Protocol
 
 from walrusmq.protocol.codec import Codec, codec
@@ -16,9 +17,12 @@ __all__ = [
     "MAX_FRAME_BYTES",
     "FileHandle",
     "FileRegion",
+    "FrameReader",
     "RequestHeader",
     "ResponseHeader",
     "decode_request_header",
+    "decode_response",
+    "encode_request",
     "encode_response_header",
     "read_frame_size",
     "request_header_version",
@@ -71,6 +75,86 @@ class FileRegion:
 
     def __repr__(self) -> str:
         return f"FileRegion(fd={self.handle.fd}, position={self.position}, size={self.size})"
+
+
+class FrameReader:
+    """Splits the bytes from a broker into frames, for a buffered protocol. It does no I/O.
+
+    A frame that arrives in pieces gets a buffer of its own, so that it isn't copied. Between two reads the receive
+    buffer holds nothing, so readers can share one.
+    """
+
+    def __init__(self, receive_buffer: memoryview, max_bytes: int, allocate: Callable[[int], Any] = bytearray) -> None:
+        self.max_bytes = max_bytes
+        self.start: bytes | memoryview = b""
+        """What has arrived of the current frame, with its size, unless it has its own buffer."""
+        self.announced_bytes = 0
+        """How much the next call of `buffer` will allocate."""
+        self._receive_buffer = receive_buffer
+        self._allocate = allocate
+        self._frame: memoryview | None = None
+        self._missing_bytes = 0
+
+    def buffer(self, read_bytes: int | None = None) -> memoryview:
+        """Where the next bytes go. ``read_bytes`` limits a read that may begin new frames."""
+        if self.announced_bytes:
+            self._frame = memoryview(self._allocate(self.announced_bytes))
+            self._frame[: len(self.start)] = self.start
+            self._await_rest()
+        if self._frame is not None:
+            return self._frame[-self._missing_bytes :]
+        return self._receive_buffer[: self._missing_bytes or read_bytes]
+
+    def frames(self, count: int) -> Iterator[memoryview]:
+        """The frames that ``count`` new bytes complete, without sizes. They stay valid. Raises MalformedMessage."""
+        if self._missing_bytes:
+            self._missing_bytes -= count
+            if not self._missing_bytes:
+                frame, self._frame = self._frame, None
+                yield memoryview(b"") if frame is None else frame[FRAME_SIZE_BYTES:]
+            return
+        self.start = data = memoryview(b"".join((self.start, self._receive_buffer[:count])))
+        while len(data) >= FRAME_SIZE_BYTES:
+            end = FRAME_SIZE_BYTES + read_frame_size(data, 0, self.max_bytes)
+            if end > len(data):
+                self.announced_bytes = end
+                break
+            yield data[FRAME_SIZE_BYTES:end]
+            self.start = data = data[end:]
+        self.start = bytes(data)
+
+    def skip(self) -> None:
+        """Spend no memory on the frame that has begun. It comes out empty."""
+        self._frame = None
+        if self.announced_bytes:
+            self._await_rest()
+
+    def _await_rest(self) -> None:
+        self._missing_bytes = self.announced_bytes - len(self.start)
+        self.start, self.announced_bytes = b"", 0
+
+
+def encode_request(request: Any, version: int, correlation_id: int = 0, client_id: str | None = None) -> bytes:
+    """A request's whole frame. Raises UnencodableMessage if the version is too old for its fields."""
+    api_key = schema_of(type(request)).api_key
+    assert api_key is not None
+    header = RequestHeader(api_key=api_key, api_version=version, correlation_id=correlation_id, client_id=client_id)
+    parts: list[Any] = [b""]
+    codec(RequestHeader, request_header_version(api_key, version)).encode_parts(header, parts)
+    codec(type(request), version).encode_parts(request, parts)
+    parts[0] = _FRAME_SIZE.pack(sum(map(len, parts)))
+    return b"".join(parts)
+
+
+def decode_response(frame: Any, api_key: int, version: int, correlation_id: int | None = None) -> tuple[Any, int]:
+    """Read a frame without its size. Returns the response and where it ends.
+
+    Raises MalformedMessage, also if ``correlation_id`` is given and the frame has another.
+    """
+    header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
+    if correlation_id not in (None, header.correlation_id):
+        raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {correlation_id}")
+    return codec(API_BY_KEY[api_key].response, version).decode(frame, body_at)
 
 
 def read_frame_size(buffer: Any, position: int = 0, max_bytes: int = MAX_FRAME_BYTES) -> int:

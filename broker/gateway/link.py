@@ -18,7 +18,15 @@ from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.protocol.frames import FRAME_SIZE_BYTES, RequestHeader, request_header_version, response_header_version
+from walrusmq.protocol.frames import (
+    FRAME_SIZE_BYTES,
+    FrameReader,
+    RequestHeader,
+    decode_response,
+    encode_request,
+    request_header_version,
+    response_header_version,
+)
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
@@ -32,12 +40,15 @@ JOINED_BYTES = 1 << 16
 MAX_SENT_PER_TURN_BYTES = 1 << 21
 #: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
+#: Later responses are limited by the memory that they wait for.
+MAX_RESPONSE_BYTES = (1 << 31) - 1
 #: Shorter responses never wait for memory.
 MAX_UNCOUNTED_BYTES = 1 << 15
 #: How much is read at a time while memory is short, since a link keeps it while it waits.
 SHORT_RECEIVE_BYTES = 1 << 12
 #: How many request headers are kept encoded.
 MAX_KEPT_HEADERS = 256
+NOT_THE_NODE = "something else answers at its address"
 
 _SIZE = Struct(">I")
 
@@ -104,11 +115,7 @@ class Link(asyncio.BufferedProtocol):
         self._is_confirmed = False
         self._is_paused = False
         self._unsent: deque[bytes | memoryview] = deque()
-        #: A partly received response with its size prefix, and how many bytes have arrived.
-        self._frame: memoryview | None = None
-        self._have_bytes = 0
-        #: What is still to come of a response that nobody wants any more.
-        self._skipped_bytes = 0
+        self._reader = FrameReader(upstream.receive_view, MAX_GREETING_BYTES - FRAME_SIZE_BYTES, _allocate)
 
     def open(self, address: HostPort) -> None:
         """Start connecting."""
@@ -143,7 +150,7 @@ class Link(asyncio.BufferedProtocol):
         elif self._connecting is not None:
             self._connecting.cancel()
         self._unsent.clear()
-        self._frame = None
+        self._reader.skip()
         while self.unanswered:
             self._give_up(self.unanswered.popleft(), NoAnswer(self.failure, self._is_confirmed))
 
@@ -176,9 +183,7 @@ class Link(asyncio.BufferedProtocol):
             cluster_id=self._upstream.cluster_id,
             node_id=self._upstream.node_id,
         )
-        frame = header(API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS, GATEWAY_CLIENT_ID)
-        frame += codec(ApiVersionsRequest, FIRST_VERSION_WITH_EXPECTATIONS).encode(request)
-        self._transport.write(_SIZE.pack(len(frame)) + frame)
+        self._transport.write(encode_request(request, FIRST_VERSION_WITH_EXPECTATIONS, client_id=GATEWAY_CLIENT_ID))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._fail(str(error or "it closed the connection"))
@@ -215,82 +220,58 @@ class Link(asyncio.BufferedProtocol):
         return b"".join(small)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        if self._frame is not None:
-            return self._frame[self._have_bytes :]
-        view = self._upstream.receive_view
-        if self._skipped_bytes:
-            return view[: self._skipped_bytes]
         pending = self._pending()
-        return view[:SHORT_RECEIVE_BYTES] if pending is not None and pending.account.memory.is_short else view
+        is_short = pending is not None and pending.account.memory.is_short
+        return self._reader.buffer(SHORT_RECEIVE_BYTES if is_short else None)
 
     def buffer_updated(self, count: int) -> None:
         self._upstream.silent_checks = 0
-        if self._skipped_bytes:
-            self._skipped_bytes -= count
-            if not self._skipped_bytes:
-                self.unanswered.popleft()
-        elif self._frame is None:
-            self._take(memoryview(bytes(self._upstream.receive_view[:count])))
-        else:
-            self._have_bytes += count
-            if self._have_bytes == len(self._frame):
-                frame, self._frame = self._frame, None
-                self._take(frame)
-
-    def _take(self, data: memoryview) -> None:
-        """Deliver each whole answer, and give the rest a buffer of its own."""
-        while data and self.failure is None:
-            end = FRAME_SIZE_BYTES + (_SIZE.unpack_from(data)[0] if len(data) >= FRAME_SIZE_BYTES else 0)
-            if not self._is_confirmed and end > MAX_GREETING_BYTES:
-                self._fail("something else answers at its address")
-            elif end > len(data):
-                self._await_rest(data, end)
-            elif self._is_confirmed:
-                self.unanswered.popleft()(data[FRAME_SIZE_BYTES:end])
-            else:
-                self._confirm(data[FRAME_SIZE_BYTES:end])
-            data = data[end:]
+        try:
+            for frame in self._reader.frames(count):
+                if self._is_confirmed:
+                    self.unanswered.popleft()(frame)
+                else:
+                    self._confirm(frame)
+                if self.failure is not None:
+                    return
+        except MalformedMessage:
+            if self._is_confirmed:
+                raise
+            self._fail(NOT_THE_NODE)
+        if self._reader.announced_bytes > MAX_UNCOUNTED_BYTES and (pending := self._pending()) is not None:
+            self._wait_for_memory(pending)
 
     def _pending(self) -> PendingResponse | None:
         """Who gets the next response, unless that is the greeting or a response to Produce."""
         done = self.unanswered[0] if self._is_confirmed and self.unanswered else None
         return done if isinstance(done, PendingResponse) else None
 
-    def _await_rest(self, start: memoryview, size_bytes: int) -> None:
-        """Receive the rest of a frame, as soon as there is memory for it."""
-        pending = self._pending() if size_bytes > MAX_UNCOUNTED_BYTES else None
-        granted = None if pending is None or pending.done() else pending.account.take(size_bytes)
-        if pending is None or granted is None:
-            self._begin_frame(start, size_bytes, pending)
-            return
+    def _wait_for_memory(self, pending: PendingResponse) -> None:
+        """Receive the rest of a response as soon as there is memory for it. Skip it if nobody wants it any more."""
         transport = self._transport
         assert transport is not None
 
         def resume(_: object) -> None:
             if self.failure is None:
-                self._begin_frame(start, size_bytes, pending)
+                if pending.done():
+                    self._reader.skip()
                 transport.resume_reading()
 
-        transport.pause_reading()
-        pending.add_done_callback(lambda _: granted.cancel())
-        granted.add_done_callback(resume)
-
-    def _begin_frame(self, start: memoryview, size_bytes: int, pending: PendingResponse | None) -> None:
-        if pending is not None and pending.done():
-            self._skipped_bytes = size_bytes - len(start)
-            return
-        is_large = size_bytes > LARGEST_POOLED_BYTES
-        self._frame = memoryview(mmap(-1, size_bytes, MAP_PRIVATE) if is_large else bytearray(size_bytes))
-        self._frame[: len(start)] = start
-        self._have_bytes = len(start)
+        if pending.done():
+            self._reader.skip()
+        elif (granted := pending.account.take(self._reader.announced_bytes)) is not None:
+            transport.pause_reading()
+            pending.add_done_callback(lambda _: granted.cancel())
+            granted.add_done_callback(resume)
 
     def _confirm(self, frame: memoryview) -> None:
-        form = format_of(API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS)
-        try:
-            self._is_confirmed = not form.response.decode(frame, form.body_at)[0].error_code
-        except MalformedMessage:
-            self._is_confirmed = False
-        if self._is_confirmed:
-            self._flush()
+        if decode_response(frame, API_VERSIONS_KEY, FIRST_VERSION_WITH_EXPECTATIONS)[0].error_code:
+            self._fail(NOT_THE_NODE)
         else:
-            self._fail("something else answers at its address")
+            self._is_confirmed, self._reader.max_bytes = True, MAX_RESPONSE_BYTES
+            self._flush()
+
+
+def _allocate(size_bytes: int) -> mmap | bytearray:
+    """A large buffer is mapped, so that the system clears its pages one by one."""
+    return mmap(-1, size_bytes, MAP_PRIVATE) if size_bytes > LARGEST_POOLED_BYTES else bytearray(size_bytes)

@@ -1,3 +1,4 @@
+import io
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.frames import (
     MAX_FRAME_BYTES,
     FileRegion,
+    FrameReader,
     RequestHeader,
     ResponseHeader,
     decode_request_header,
@@ -96,6 +98,18 @@ def test_a_response_header_is_its_correlation_id_with_or_without_tagged_fields()
     header = ResponseHeader(correlation_id=-5)
     assert encode_response_header(-5, False) == codec(ResponseHeader, 0).encode(header) == b"\xff\xff\xff\xfb"
     assert encode_response_header(-5, True) == codec(ResponseHeader, 1).encode(header) == b"\xff\xff\xff\xfb\0"
+
+
+@given(st.lists(st.binary(max_size=40)), st.integers(1, 20), st.booleans())
+def test_frames_stay_whole_however_they_arrive(bodies: list[bytes], read_bytes: int, skips: bool) -> None:
+    reader, found, expected = FrameReader(memoryview(bytearray(16)), 40), [], list(bodies)
+    stream = io.BytesIO(b"".join(len(body).to_bytes(4) + body for body in bodies))
+    while count := stream.readinto(reader.buffer()[:read_bytes]):
+        found += reader.frames(count)
+        if skips and reader.announced_bytes:
+            reader.skip()
+            expected[len(found)] = b""
+    assert found == expected
 
 
 class OpenFile:

@@ -11,15 +11,11 @@ from typing import Any
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.frames import request_header_version, response_header_version
-from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.protocol.frames import decode_response, encode_request
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.protocol.schema import schema_of
 
 PATIENCE_S = 15.0
 
@@ -85,24 +81,14 @@ class Wire:
 
     def frame(self, request: Any, version: int) -> bytes:
         """A request's whole frame."""
-        key = schema_of(type(request)).api_key
-        assert key is not None
         self._correlation_id += 1
-        header = RequestHeader(
-            api_key=key, api_version=version, correlation_id=self._correlation_id, client_id=self.client_id
-        )
-        body = codec(RequestHeader, request_header_version(key, version)).encode(header)
-        body += codec(type(request), version).encode(request)
-        return struct.pack(">i", len(body)) + body
+        return encode_request(request, version, self._correlation_id, self.client_id)
 
     async def receive(self, request: Any, version: int) -> Any:
         """The answer to the oldest unanswered request, which was ``request``."""
-        key = schema_of(type(request)).api_key
-        assert key is not None
         frame = await self.receive_frame()
-        header, end = codec(ResponseHeader, response_header_version(key, version)).decode(frame, 0)
-        self.last_correlation_id = header.correlation_id
-        response, end = codec(API_BY_KEY[key].response, version).decode(frame, end)
+        self.last_correlation_id = int.from_bytes(frame[:4], signed=True)
+        response, end = decode_response(frame, request.SCHEMA.api_key, version)
         assert end == len(frame)
         return response
 

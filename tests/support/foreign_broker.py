@@ -11,12 +11,15 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import Any, NamedTuple
 
 from walrusmq.protocol.codec import codec
-from walrusmq.protocol.frames import request_header_version, response_header_version
+from walrusmq.protocol.frames import (
+    decode_request_header,
+    encode_response_header,
+    response_header_version,
+)
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterBroker, DescribeClusterResponse
 from walrusmq.protocol.messages.find_coordinator import Coordinator, FindCoordinatorResponse
-from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
 from walrusmq.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponseBroker,
@@ -91,15 +94,14 @@ class _Conversation(StreamRequestHandler):
         with suppress(ConnectionError):  # the client may hang up at any time
             while size := self.rfile.read(4):
                 frame = self.rfile.read(int.from_bytes(size))
-                api, version = API_BY_KEY[int.from_bytes(frame[:2])], int.from_bytes(frame[2:4])
-                header, at = codec(RequestHeader, request_header_version(api.key, version)).decode(frame, 0)
+                header, at = decode_request_header(frame)
+                api, version = API_BY_KEY[header.api_key], header.api_version
                 request, _ = codec(api.request, version).decode(frame, at)
                 self.server.asked.append(Asked(api.name, request, time.monotonic()))
                 response = self.server.answers.get(api.name, lambda _: None)(request)
                 if response is None:
                     return
-                head = codec(ResponseHeader, response_header_version(api.key, version))
-                body = head.encode(ResponseHeader(correlation_id=header.correlation_id))
+                body = encode_response_header(header.correlation_id, response_header_version(api.key, version) == 1)
                 body += codec(api.response, version).encode(response)
                 self.wfile.write(len(body).to_bytes(4) + body)
 

@@ -6,16 +6,13 @@ Names, ids and batches are usually valid enough to pass the first checks. Number
 from __future__ import annotations
 
 import random
-import struct
 from typing import Any
 
 from support.embedded import batch_of
 
 from walrusmq.broker.handlers import HANDLER_MODULES
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.frames import request_header_version
+from walrusmq.protocol.frames import encode_request
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.protocol.messages.headers import RequestHeader
 from walrusmq.protocol.primitives import Array, Bool, Bytes, Int8, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.schema import Field, is_declared, schema_of
@@ -53,15 +50,8 @@ class RandomRequests:
         """A whole frame that any broker can decode."""
         self._chance = chance = random.Random(seed)
         self._deletes = key == DELETE_TOPICS
-        header = RequestHeader(
-            api_key=key,
-            api_version=version,
-            correlation_id=chance.randrange(1 << 31),
-            client_id=chance.choice([None, "", "fuzz", "f" * 300]),
-        )
-        body = codec(RequestHeader, request_header_version(key, version)).encode(header)
-        body += codec(API_BY_KEY[key].request, version).encode(self._structure(API_BY_KEY[key].request, version))
-        return struct.pack(">i", len(body)) + body
+        correlation_id, client_id = chance.randrange(1 << 31), chance.choice([None, "", "fuzz", "f" * 300])
+        return encode_request(self._structure(API_BY_KEY[key].request, version), version, correlation_id, client_id)
 
     def _structure(self, cls: type, version: int) -> Any:
         given = {

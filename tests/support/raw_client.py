@@ -6,12 +6,8 @@ import socket
 import struct
 from typing import Any
 
-from walrusmq.protocol.codec import codec
-from walrusmq.protocol.frames import request_header_version, response_header_version
-from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
+from walrusmq.protocol.frames import decode_response, encode_request
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from walrusmq.protocol.schema import schema_of
 
 TIMEOUT_S = 20.0
 
@@ -37,28 +33,16 @@ class RawClient:
 
     def send(self, request: Any, version: int) -> None:
         """Send a request without waiting for the answer."""
-        key = schema_of(type(request)).api_key
-        assert key is not None
         self._correlation_id += 1
-        header = RequestHeader(
-            api_key=key,
-            api_version=version,
-            correlation_id=self._correlation_id,
-            client_id="raw",
-        )
-        head = codec(RequestHeader, request_header_version(key, version)).encode(header)
-        self.send_frame(head + codec(type(request), version).encode(request))
+        self.socket.sendall(encode_request(request, version, self._correlation_id, "raw"))
 
     def send_frame(self, body: bytes) -> None:
         self.socket.sendall(struct.pack(">i", len(body)) + body)
 
     def receive(self, request: Any, version: int) -> Any:
         """The answer to the oldest unanswered request, which was ``request``."""
-        key = schema_of(type(request)).api_key
-        assert key is not None
         frame = self.receive_frame()
-        _, end = codec(ResponseHeader, response_header_version(key, version)).decode(frame, 0)
-        response, end = codec(API_BY_KEY[key].response, version).decode(frame, end)
+        response, end = decode_response(frame, request.SCHEMA.api_key, version)
         assert end == len(frame)
         return response
 

@@ -6,7 +6,6 @@ import asyncio
 import logging
 import math
 import ssl
-import struct
 from collections import deque
 from dataclasses import dataclass
 from socket import gaierror
@@ -15,13 +14,15 @@ from typing import Any, NamedTuple, cast
 from walrusmq.client.addresses import address_text
 from walrusmq.client.errors import ConnectError
 from walrusmq.client.login import Login, LoginFailed
-from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.foreign import foreign_protocol
-from walrusmq.protocol.frames import request_header_version, response_header_version
+from walrusmq.protocol.frames import (
+    FrameReader,
+    decode_response,
+    encode_request,
+)
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
-from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.schema import schema_of
@@ -29,7 +30,7 @@ from walrusmq.protocol.schema import schema_of
 MAX_ANSWER_BYTES = 256 << 20
 """No broker sends a larger frame. A peer that announces one isn't a broker."""
 RECEIVE_BUFFER_BYTES = 64 << 10
-"""Responses up to this size share one buffer. A larger one gets its own, of exactly its size."""
+"""How much is read at a time, except for the rest of a long response."""
 SILENCE_S = 3.0
 """A warning is logged if a broker with a pending request is silent for this long."""
 MAX_THROTTLE_S = 600.0
@@ -43,7 +44,6 @@ WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have joined."""
 SASL_HANDSHAKE = 17
 API_VERSIONS = 18
-ERROR_CODE_BYTES = 2
 FIRST_VERSION_WITH_A_NAME = 3
 """The first ApiVersions version that names the client (Kafka 2.4). Older brokers return error 35."""
 VERSIONS = {0: (3, 12), 8: (2, 9), 9: (8, 9), 10: (4, 6), 20: (6, 6)}
@@ -51,57 +51,6 @@ VERSIONS = {0: (3, 12), 8: (2, 9), 9: (8, 9), 10: (4, 6), 20: (6, 6)}
 and OffsetFetch identify topics by id. The other APIs had a different form before Kafka 3.0."""
 
 log = logging.getLogger("walrusmq.client")
-
-_INT32 = struct.Struct(">i")
-
-
-class Frames:
-    """Splits incoming bytes into frames. It provides the receive buffer, so that large frames aren't copied."""
-
-    def __init__(self) -> None:
-        self._shared = bytearray(RECEIVE_BUFFER_BYTES)
-        self._filled = 0
-        self._own: bytearray | None = None
-
-    def room(self) -> memoryview:
-        """The buffer for the next bytes."""
-        return memoryview(self._shared if self._own is None else self._own)[self._filled :]
-
-    def take(self, size: int) -> list[bytes | memoryview]:
-        """The frames that ``size`` new bytes have completed. Raises MalformedMessage."""
-        self._filled += size
-        if self._own is not None:
-            if self._filled < len(self._own):
-                return []
-            frame, self._own, self._filled = memoryview(self._own), None, 0
-            return [frame]
-        frames: list[bytes | memoryview] = []
-        at = 0
-        while self._filled - at >= _INT32.size:
-            (length,) = _INT32.unpack_from(self._shared, at)
-            if not 0 <= length <= MAX_ANSWER_BYTES:
-                raise MalformedMessage(f"a frame of {length} bytes")
-            start, end = at + _INT32.size, at + _INT32.size + length
-            if end > self._filled:
-                if end - at > len(self._shared):
-                    self._begin_own(start, length)
-                    return frames
-                break
-            frames.append(bytes(memoryview(self._shared)[start:end]))
-            at = end
-        self._filled -= at
-        if at and self._filled:
-            self._shared[: self._filled] = self._shared[at : at + self._filled]
-        return frames
-
-    def start(self) -> bytes:
-        """The first unconsumed bytes, for error messages."""
-        return bytes(self._shared[: min(self._filled, 8)])
-
-    def _begin_own(self, start: int, length: int) -> None:
-        self._own = bytearray(length)
-        self._filled -= start
-        self._own[: self._filled] = self._shared[start : start + self._filled]
 
 
 @dataclass(slots=True)
@@ -143,7 +92,7 @@ class Connection(asyncio.BufferedProtocol):
         self._has_reported_pause = False
         self._client_id = client_id
         self._loop = asyncio.get_running_loop()
-        self._frames = Frames()
+        self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_ANSWER_BYTES)
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[Unanswered] = deque()
         self._unwritten: deque[Unanswered] = deque()
@@ -264,19 +213,13 @@ class Connection(asyncio.BufferedProtocol):
         assert api_key is not None
         version = self.version(api_key, version)
         self._correlation_id = correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
-        header = RequestHeader(
-            api_key=api_key, api_version=version, correlation_id=correlation_id, client_id=self._client_id
-        )
-        parts: list[Any] = [b""]
-        codec(RequestHeader, request_header_version(api_key, version)).encode_parts(header, parts)
-        codec(type(request), version).encode_parts(request, parts)
-        parts[0] = _INT32.pack(sum(map(len, parts)))
+        frame = encode_request(request, version, correlation_id, self._client_id)
         answer = self._loop.create_future()
         unsent = Unanswered(correlation_id, answer, api_key, version)
         if self._pause is None:
-            self._write(unsent, b"".join(parts), timeout_s, expects_answer)
+            self._write(unsent, frame, timeout_s, expects_answer)
         else:
-            self._held.append(Held(unsent, b"".join(parts), timeout_s, expects_answer))
+            self._held.append(Held(unsent, frame, timeout_s, expects_answer))
         return answer
 
     def _write(self, request: Unanswered, frame: bytes, timeout_s: float, expects_answer: bool) -> None:
@@ -381,13 +324,13 @@ class Connection(asyncio.BufferedProtocol):
                 answer.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._frames.room()
+        return self._frames.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
         self._hear()
         self._has_warned = False
         try:
-            for frame in self._frames.take(nbytes):
+            for frame in self._frames.frames(nbytes):
                 self._take(frame)
         except MalformedMessage as error:
             self.close(self._not_kafka(str(error)))
@@ -396,19 +339,16 @@ class Connection(asyncio.BufferedProtocol):
         why = "the broker closed the connection" if exc is None else f"the connection was lost: {exc}"
         self.close(ConnectError(ConnectError.LOST, self.address, why))
 
-    def _take(self, frame: bytes | memoryview) -> None:
+    def _take(self, frame: memoryview) -> None:
         if not self._unanswered:
             raise MalformedMessage("an unexpected response")
         request = self._unanswered[0]  # if the response is malformed, it fails with the connection
-        api_key, version = request.api_key, request.version
-        header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
-        if header.correlation_id != request.correlation_id:
-            raise MalformedMessage(f"the answer to request {header.correlation_id}, not to {request.correlation_id}")
-        if api_key == API_VERSIONS and any(frame[body_at : body_at + ERROR_CODE_BYTES]):
+        correlation_id, error_code = frame[:4], frame[4:6]  # all versions of ApiVersions begin like this
+        if request.api_key == API_VERSIONS and correlation_id == request.correlation_id.to_bytes(4) and any(error_code):
             message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"
             self.close(ConnectError(ConnectError.VERSION, self.address, message))
             return
-        response, _ = codec(API_BY_KEY[api_key].response, version).decode(frame, body_at)
+        response, _ = decode_response(frame, request.api_key, request.version, request.correlation_id)
         self._unanswered.popleft()
         if (pause_ms := getattr(response, "throttle_time_ms", 0)) > 0:
             self._throttle(min(pause_ms / 1000, MAX_THROTTLE_S))
@@ -416,7 +356,7 @@ class Connection(asyncio.BufferedProtocol):
             request.answer.set_result(response)
 
     def _not_kafka(self, problem: str) -> ConnectError:
-        start = self._frames.start()
+        start = bytes(self._frames.start[:8])
         if start[:2] == b"\x15\x03":
             return ConnectError(ConnectError.TLS, self.address, "the port speaks TLS: pass ssl_context=...")
         what = "an HTTP server" if start[:4] == b"HTTP" else foreign_protocol(start) or f"not a Kafka broker: {problem}"

@@ -8,21 +8,16 @@ import pytest
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.reading import only_partition
 
-from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.frames import request_header_version
-from walrusmq.protocol.messages.headers import RequestHeader
+from walrusmq.protocol.frames import encode_request
 from walrusmq.protocol.messages.produce import ProduceRequest
 
-PRODUCE = 0
 INNER = batch_of(b"inner")
 
 
 def start(version: int) -> bytes:
     """The bytes of a request, up to the size of its batch."""
-    header = RequestHeader(api_key=PRODUCE, api_version=version, correlation_id=1, client_id="c")
-    encoded = codec(RequestHeader, request_header_version(PRODUCE, version)).encode(header)
-    encoded += codec(ProduceRequest, version).encode(produce("t", b""))
+    encoded = encode_request(produce("t", b""), version, 1, "c")[4:]
     return encoded[:-4]  # a four-byte size, or a one-byte size and three empty sets of tagged fields
 
 
