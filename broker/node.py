@@ -53,7 +53,8 @@ from walrusmq.broker.runtime.turns import Steps, Turns
 from walrusmq.broker.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.handling import Route
-from walrusmq.broker.server.listener import ConnectionLimits, Listener
+from walrusmq.broker.server.listener import Listener
+from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.broker.settings.value_types import Address
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import RaftConfig

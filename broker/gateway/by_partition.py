@@ -8,15 +8,12 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.gateway.context import GatewayContext, changed
 from walrusmq.broker.gateway.link import NoAnswer
-from walrusmq.broker.gateway.upstreams import RETRY_PAUSES_S
+from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
 from walrusmq.broker.handlers.partition_placement import NO_EPOCH
 from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
-
-#: Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect.
-MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 
 Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""

@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.gateway.link import NoAnswer, PendingResponse, format_of, header
-from walrusmq.broker.handlers.addresses import NodeAddress
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
@@ -19,7 +18,7 @@ from walrusmq.broker.settings.node_settings import MAX_PORT
 from walrusmq.protocol.errors import LongMessage, TooManyElements
 
 if TYPE_CHECKING:
-    from walrusmq.broker.gateway.produce import Lanes
+    from walrusmq.broker.gateway.lanes import Lanes
     from walrusmq.broker.gateway.response_memory import Account
     from walrusmq.broker.gateway.upstreams import Links
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
@@ -15,6 +16,7 @@ from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATION
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.runtime.sockets import HostPort, is_loopback, send_unpaced
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
+from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -32,7 +34,9 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.response_memory import Account
-    from walrusmq.broker.gateway.upstreams import Upstream
+    from walrusmq.broker.handlers.context import Services
+
+logger = logging.getLogger("walrusmq.gateway")
 
 #: Smaller pieces of requests are joined, and sent in one system call. Larger ones aren't copied.
 JOINED_BYTES = 1 << 16
@@ -44,6 +48,10 @@ MAX_GREETING_BYTES = 1 << 16
 MAX_RESPONSE_BYTES = (1 << 31) - 1
 #: Shorter responses never wait for memory.
 MAX_UNCOUNTED_BYTES = 1 << 15
+#: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
+RECEIVE_BYTES = 1 << 15
+#: Log lines per second about one node.
+LINES_PER_S = 1
 #: How much is read at a time while memory is short, since a link keeps it while it waits.
 SHORT_RECEIVE_BYTES = 1 << 12
 #: How many request headers are kept encoded.
@@ -99,6 +107,40 @@ def header(api_key: int, version: int, client_id: str | None) -> bytes:
     """An encoded request header. It needs no correlation id, since answers come in order."""
     fields = RequestHeader(api_key=api_key, api_version=version, client_id=client_id)
     return codec(RequestHeader, request_header_version(api_key, version)).encode(fields)
+
+
+class Upstream:
+    """One node, and all links to it."""
+
+    def __init__(self, node_id: int, node: Services) -> None:
+        self.node_id = node_id
+        self.cluster_id = node.me.cluster_id
+        self.turns = node.turns
+        self.links: set[Link] = set()
+        self.probe: Link | None = None
+        self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
+        self.silent_checks = 0
+        self.forwarded = 0
+        self.failures = 0
+        self._monotonic = node.clock.monotonic
+        self._lines = LogBudget(LINES_PER_S)
+
+    def report(self, reason: str) -> None:
+        """Count and log that requests got no answer."""
+        self.failures += 1
+        more = self._lines.take(self._monotonic())
+        if more is not None:
+            logger.warning("the gateway can't reach node %d: %s%s", self.node_id, reason, more)
+
+    @property
+    def owes_answers(self) -> bool:
+        """Whether any request waits for this node."""
+        return any(link.unanswered for link in self.links)
+
+    def close_links(self, reason: str) -> None:
+        """Close every client's link to this node."""
+        for link in list(self.links):
+            link.close(reason)
 
 
 class Link(asyncio.BufferedProtocol):

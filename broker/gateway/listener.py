@@ -11,14 +11,16 @@ from walrusmq.broker.cluster.registration import CLIENT_LISTENER
 from walrusmq.broker.gateway import by_name, by_partition
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
-from walrusmq.broker.gateway.produce import Lanes, Verbatim, produce, produce_in_turns
+from walrusmq.broker.gateway.lanes import Lanes
+from walrusmq.broker.gateway.produce import Verbatim, produce, produce_in_turns
 from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.runtime.tasks import SharedWork, end_task
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.handling import Function, Route
-from walrusmq.broker.server.listener import ConnectionLimits, Listener
+from walrusmq.broker.server.listener import Listener
+from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.metrics import catalogue
 from walrusmq.protocol.messages import API_BY_KEY
 

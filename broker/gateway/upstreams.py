@@ -7,65 +7,26 @@ pending requests gets probed. If it stays silent, or the cluster declares it dea
 from __future__ import annotations
 
 import asyncio
-import logging
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
-from walrusmq.broker.gateway.link import Link
+from walrusmq.broker.gateway.link import Link, Upstream
 from walrusmq.broker.runtime.sockets import HostPort, is_wildcard
-from walrusmq.broker.server.refusals import LogBudget
+from walrusmq.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import TopicKey
     from walrusmq.segments.facts import OpenSegment
 
-logger = logging.getLogger("walrusmq.gateway")
-
 #: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on others.
 CHECK_S = 0.25
 CHECKS_PER_PROBE = 8
 MAX_SILENT_CHECKS = 24
-#: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
-RECEIVE_BYTES = 1 << 15
+#: Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect.
+MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 #: The pauses between tries while nodes disagree about who leads a partition. After the last, the client gets the error.
 RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
-#: Log lines per second about one node.
-LINES_PER_S = 1
-
-
-class Upstream:
-    """One node, and all links to it."""
-
-    def __init__(self, node_id: int, node: Services) -> None:
-        self.node_id = node_id
-        self.cluster_id = node.me.cluster_id
-        self.turns = node.turns
-        self.links: set[Link] = set()
-        self.probe: Link | None = None
-        self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
-        self.silent_checks = 0
-        self.forwarded = 0
-        self.failures = 0
-        self._monotonic = node.clock.monotonic
-        self._lines = LogBudget(LINES_PER_S)
-
-    def report(self, reason: str) -> None:
-        """Count and log that requests got no answer."""
-        self.failures += 1
-        more = self._lines.take(self._monotonic())
-        if more is not None:
-            logger.warning("the gateway can't reach node %d: %s%s", self.node_id, reason, more)
-
-    @property
-    def owes_answers(self) -> bool:
-        """Whether any request waits for this node."""
-        return any(link.unanswered for link in self.links)
-
-    def close_links(self, reason: str) -> None:
-        """Close every client's link to this node."""
-        for link in list(self.links):
-            link.close(reason)
 
 
 class Upstreams:

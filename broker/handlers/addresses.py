@@ -6,22 +6,13 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.registration import NETWORK_ADDRESS
+from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 
 if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Context
     from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 
 NO_CONTROLLER = -1
-
-
-class NodeAddress(NamedTuple):
-    """A node, as advertised to clients."""
-
-    node_id: int
-    host: str
-    port: int
-    rack: str | None
 
 
 class Leader(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions
@@ -26,12 +26,33 @@ from walrusmq.segments.store import SegmentStore
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.handlers.addresses import NodeAddress
-    from walrusmq.broker.handlers.fetch import Fetch
-    from walrusmq.broker.handlers.fetch_errors import FailedFetch
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
+
+
+class NodeAddress(NamedTuple):
+    """A node, as advertised to clients."""
+
+    node_id: int
+    host: str
+    port: int
+    rack: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class FailedFetch:
+    """A connection's last failed fetch."""
+
+    digest: int
+    at_s: float
+    next_hold_ms: int
+
+
+class WaitingFetch(Protocol):
+    """A fetch that waits for records."""
+
+    def end(self) -> None: ...
 
 
 @dataclass(slots=True, kw_only=True)
@@ -57,7 +78,7 @@ class Services:
     shared_work: SharedWork = field(default_factory=SharedWork)
     producer_ids: ProducerIds = field(default_factory=ProducerIds)
     fetch_sessions: FetchSessions = field(init=False)
-    waiting_fetches: set[Fetch] = field(default_factory=set)
+    waiting_fetches: set[WaitingFetch] = field(default_factory=set)
     failed_fetches: dict[int, FailedFetch] = field(default_factory=dict)
     """By connection (its ``sender``)."""
     takes_no_waits: bool = False

@@ -6,10 +6,8 @@ client to act on. If the client only asks the same again, each repeat waits twic
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from walrusmq.broker.handlers.addresses import leader_of
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, FailedFetch
 from walrusmq.broker.handlers.fetch_sessions import WantedPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import PartitionData
@@ -22,15 +20,6 @@ FIRST_HOLD_MS = 4
 AT_ONCE_S = 0.25
 #: The limit on connections whose last error is remembered. Beyond it, tracking starts over.
 MAX_CONNECTIONS = 10_000
-
-
-@dataclass(frozen=True, slots=True)
-class FailedFetch:
-    """A connection's last failed fetch."""
-
-    digest: int
-    at_s: float
-    next_hold_ms: int
 
 
 class FetchErrors:

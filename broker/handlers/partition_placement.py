@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
-    from walrusmq.broker.handlers.addresses import NodeAddress
+    from walrusmq.broker.handlers.context import NodeAddress
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 
 NO_LEADER = -1

@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from struct import Struct
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from walrusmq.broker.runtime.sockets import has_hung_up, is_loopback, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.broker.server.handling import PRODUCE_KEY
@@ -26,9 +26,11 @@ from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 if TYPE_CHECKING:
-    from walrusmq.broker.server.dispatcher import Dispatching
+    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.server.handling import Repeated, RequestContext
-    from walrusmq.broker.server.listener import Listener
+    from walrusmq.broker.server.refusals import LogBudget
+    from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
+    from walrusmq.metrics.counters import Metrics
 
 logger = logging.getLogger("walrusmq.connection")
 
@@ -41,6 +43,32 @@ LEAST_FRAME_BYTES = 10
 FLUSH_AT_PARTS = 256
 #: This much usually arrives in one piece.
 PACKET_BYTES = 1 << 16
+
+
+class Dispatching(Protocol):
+    """What a connection hands its requests to: the dispatcher, or a tracer in front of it."""
+
+    def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None: ...
+
+
+class Listening(Protocol):
+    """What a connection needs of its listener."""
+
+    name: str
+    limits: ConnectionLimits
+    max_frame_bytes: int
+    turn_s: float
+    clock: Clock
+    loop: asyncio.AbstractEventLoop
+    metrics: Metrics
+    memory: RequestMemory
+    closing_lines: LogBudget
+
+    def opened(self, connection: Connection) -> None: ...
+    def closed(self, connection: Connection) -> None: ...
+    def send_soon(self, connection: Connection) -> None: ...
+    def check_unread_soon(self) -> None: ...
+    def in_turn(self, go_on: Callable[[], None]) -> None: ...
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -78,7 +106,7 @@ class Connection(asyncio.BufferedProtocol):
         "when_lost",
     )
 
-    def __init__(self, listener: Listener, dispatcher: Dispatching) -> None:
+    def __init__(self, listener: Listening, dispatcher: Dispatching) -> None:
         self._listener = listener
         self._metrics = listener.metrics
         self.dispatcher = dispatcher

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from struct import Struct
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import (
@@ -50,12 +50,6 @@ NewContext = Callable[["Connection", int, str | None], RequestContext]
 """Makes the context that handlers get, from a connection, an API version and a client id."""
 NewRoute = Callable[[str, int, int], Route]
 """Makes a route from a handler's module, an API key and a version. Tests use this to inject faults."""
-
-
-class Dispatching(Protocol):
-    """What a connection hands its requests to: the dispatcher, or a tracer in front of it."""
-
-    def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None: ...
 
 
 class Dispatcher:

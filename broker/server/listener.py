@@ -8,19 +8,17 @@ import logging
 import socket
 from collections import Counter, deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.runtime.sockets import bound_socket
 from walrusmq.broker.runtime.tasks import end_task
-from walrusmq.broker.server.connection import Connection
+from walrusmq.broker.server.connection import Connection, Dispatching
 from walrusmq.broker.server.refusals import LogBudget
-from walrusmq.broker.server.request_memory import RequestMemory
+from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
 from walrusmq.consensus.transport.listening import close_soon, has_closed
 
 if TYPE_CHECKING:
     from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.server.dispatcher import Dispatching
     from walrusmq.metrics.counters import Metrics
 
 logger = logging.getLogger("walrusmq.listener")
@@ -49,22 +47,6 @@ LOOK_FOR_IDLE_S = 0.1
 #: Log lines per second about connections beyond a limit, and about connections closed for another reason.
 REFUSAL_LINES_PER_S = 1
 CLOSING_LINES_PER_S = 20
-
-
-@dataclass(slots=True, frozen=True)
-class ConnectionLimits:
-    """The limits of one connection, of one address and of all together.
-
-    Each is a setting, except ``connections_for_files``, which comes from the open file limit.
-    """
-
-    connections: int
-    connections_for_files: int | None
-    connections_per_address: int
-    idle_ms: int
-    unanswered_requests: int
-    unanswered_bytes: int
-    buffered_bytes: int
 
 
 class Listener:

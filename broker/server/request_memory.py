@@ -7,6 +7,7 @@ reading until others have released memory.
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from mmap import MAP_PRIVATE, mmap
 from typing import Protocol, TypeVar
 
@@ -34,6 +35,22 @@ ELEMENTS_PER_LOT = 2048
 
 T = TypeVar("T")
 Buffer = bytearray | mmap
+
+
+@dataclass(slots=True, frozen=True)
+class ConnectionLimits:
+    """The limits of one connection, of one address and of all together.
+
+    Each is a setting, except ``connections_for_files``, which comes from the open file limit.
+    """
+
+    connections: int
+    connections_for_files: int | None
+    connections_per_address: int
+    idle_ms: int
+    unanswered_requests: int
+    unanswered_bytes: int
+    buffered_bytes: int
 
 
 def enlarged(size_bytes: int, needed_bytes: int) -> int:

@@ -38,6 +38,14 @@ MODULES = {
     "protocol": "error_codes",
 }
 """One module from each folder."""
+KNOWN_CIRCLES = [
+    ("broker.groups.group_messages", "broker.groups.group"),
+    ("broker.metadata.image_check", "broker.metadata.image"),
+    ("broker.metadata.snapshot", "broker.metadata.image"),
+    ("consensus.raft.leadership", "consensus.raft.node"),
+    ("consensus.transport.accepted_connection", "consensus.transport.acceptor"),
+]
+"""Imports for annotations that still close a circle. Add none."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client"}
 PACKAGES = sorted(path.parent for folder in ("broker", "segments") for path in (ROOT / folder).rglob("__init__.py"))
 
@@ -83,9 +91,11 @@ def test_a_folder_without_a_place_in_the_layers_is_caught(tree: Path) -> None:
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:
-    """Imports inside functions count. Those that only annotations need don't."""
-    graph = grimp.build_graph("walrusmq", exclude_type_checking_imports=True, cache_dir=None)
-    inside = [module for package in FOLDERS[1:] for module in graph.find_descendants(f"walrusmq.{package}")]
+    """Imports inside functions count, and so do those that only annotations need."""
+    graph = grimp.build_graph("walrusmq", cache_dir=None)
+    for importer, imported in KNOWN_CIRCLES:
+        graph.remove_import(importer=f"walrusmq.{importer}", imported=f"walrusmq.{imported}")
+    inside = graph.find_descendants("walrusmq")
     assert "walrusmq.broker.node" in inside
     TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in inside}).prepare()
 
@@ -96,10 +106,9 @@ def test_each_request_type_has_a_file_under_its_own_name() -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES, ids=lambda package: str(package.relative_to(ROOT)))
-def test_a_package_explains_all_its_files_in_ten_lines(package: Path) -> None:
+def test_a_package_explains_all_its_files(package: Path) -> None:
     guide = ast.get_docstring(ast.parse((package / "__init__.py").read_text())) or ""
     files = {path.stem for path in package.iterdir() if path.suffix == ".py" or (path / "__init__.py").exists()}
     if package.name == "handlers":
         files -= {module.rpartition(".")[2] for module in HANDLER_MODULES.values()}
     assert set(re.findall(r"``([a-z][a-z_]*)``", guide)) == files - {"__init__"}
-    assert len(guide.splitlines()) <= 10

@@ -11,6 +11,7 @@ from support.embedded import batch_of, produce, until
 from support.reading import only_partition
 
 from walrusmq.broker.gateway import produce as gateway
+from walrusmq.broker.gateway.lanes import Lanes
 from walrusmq.broker.gateway.link import Done, NoAnswer
 from walrusmq.broker.runtime.clock import SystemClock
 from walrusmq.broker.runtime.turns import Turns
@@ -60,7 +61,7 @@ class Stage:
         upstreams = SimpleNamespace(open_segment=lambda *_: segment, retries=0)
         links: Any = SimpleNamespace(upstreams=upstreams, to=lambda _: self.link)
         node: Any = SimpleNamespace(clock=SystemClock(), turns=Turns())
-        lanes = gateway.Lanes(links, node, RequestMemory(1 << 20))
+        lanes = Lanes(links, node, RequestMemory(1 << 20))
         self._context: Any = SimpleNamespace(lanes=lanes, api_version=VERSION, client_id="test")
         self.send(0)
         self.link.answer(STORED)
@@ -117,7 +118,7 @@ async def test_after_a_lost_answer_only_the_client_retries_and_no_later_batch_ov
 
 
 async def test_the_client_gets_the_error_if_no_node_takes_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gateway, "RETRY_PAUSES_S", (0,))
+    monkeypatch.setattr("walrusmq.broker.gateway.lanes.RETRY_PAUSES_S", (0,))
     stage = Stage()
     stage.send(1, 2)
     stage.link.answer(NOT_LEADER, NOT_LEADER)
