@@ -128,7 +128,7 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
 class DeliveryFuture(Future[client.RecordMetadata]):
     """A delivery that threads can wait for. As with a delivery, `flush` raises only errors that nobody has seen."""
 
-    def __init__(self, delivery: client.Delivery, thread: LoopThread) -> None:
+    def __init__(self, delivery: client.Delivery, thread: LoopThread | None = None) -> None:
         super().__init__()
         self._thread = thread
         self.set_running_or_notify_cancel()
@@ -142,7 +142,7 @@ class DeliveryFuture(Future[client.RecordMetadata]):
             self.set_exception(delivery.batch.error)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        if not self.done():
+        if self._thread is not None and not self.done():
             self._thread.check_caller()
         super().exception(timeout)
         return self._delivery.exception()
@@ -162,7 +162,6 @@ def delivering(
         thread = self._thread
 
         async def work() -> DeliveryFuture:
-            assert thread is not None
             return DeliveryFuture(await method(self._client, *args, **kwargs), thread)
 
         future = self._run(work())
