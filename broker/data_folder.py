@@ -14,8 +14,8 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from walrusmq.saved_text import decode
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.saved_text import decode
 from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored
 from walrusmq.segments.stamps import STAMP_FILE
 

@@ -44,25 +44,25 @@ from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.partitions.retention import Retention
 from walrusmq.broker.partitions.rollovers import Rollovers
-from walrusmq.broker.runtime.clock import Clock, SystemClock
-from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.process import room_for_buffers, room_for_connections
-from walrusmq.broker.runtime.sockets import naming_setting
-from walrusmq.broker.runtime.tasks import SharedWork, Tasks
-from walrusmq.broker.runtime.turns import Steps, Turns
-from walrusmq.broker.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.request_memory import ConnectionLimits
-from walrusmq.broker.settings.value_types import Address
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import READY
-from walrusmq.segments.files import Files, OsFiles
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.clock import Clock, SystemClock
+from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.runtime.life import Life
+from walrusmq.runtime.process import room_for_buffers, room_for_connections
+from walrusmq.runtime.sockets import naming_setting
+from walrusmq.runtime.tasks import SharedWork, Tasks
+from walrusmq.runtime.time_slicer import Steps, Turns
+from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:

@@ -7,7 +7,6 @@ import os
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from walrusmq.consensus.durable_file import Files, remove_unfinished
 from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry
 from walrusmq.consensus.errors import EntriesRefused, MetadataDamaged
 from walrusmq.consensus.log import LOG_FILE_BYTES, DurableLog
@@ -15,6 +14,8 @@ from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, Snapshot
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.snapshot import SnapshotStore
 from walrusmq.consensus.storage import FILE_NAME, load_hard_state, save_hard_state
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import remove_unfinished
 
 FIRST_TERM = 1
 """The term of a single node, which needs no election."""

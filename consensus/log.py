@@ -12,7 +12,6 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from walrusmq.consensus.durable_file import Files, create_durably, read_file, write_all
 from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry, Scan, encode_entries, scan_entries
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged
 from walrusmq.consensus.log_file import (
@@ -26,6 +25,8 @@ from walrusmq.consensus.log_file import (
     file_name,
     first_indexes,
 )
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import create_durably, read_file, write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -287,7 +288,7 @@ class DurableLog:
                 path, len(data) - scan.end, self.last_index + 1, scan.fault,
             )  # fmt: skip
         # rewrite them: after a failed sync, the kernel considers these pages clean and wouldn't sync them
-        write_all(files, self._fd, data[synced_end : scan.end], synced_end)
+        write_exactly(files, self._fd, data[synced_end : scan.end], synced_end)
         files.fdatasync(self._fd)
         self._write_mark()
         if mark is None:  # without a mark, a torn tail looks like lost entries
@@ -318,7 +319,7 @@ class DurableLog:
     def _write(self, data: bytes) -> None:
         """Write after the last synced entry, or leave the file unchanged. Raises EntriesRefused, EntriesUncertain."""
         try:
-            write_all(self._files, self._fd, data, self._end)
+            write_exactly(self._files, self._fd, data, self._end)
         except OSError as error:
             self._take_back(error)
             raise EntriesRefused("the metadata log couldn't be written") from error
@@ -335,7 +336,7 @@ class DurableLog:
     def _write_mark(self) -> None:
         """Record in the file how far it is synced. If that fails, the entries are safe, and a new file begins."""
         try:
-            write_all(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
+            write_exactly(self._files, self._fd, encode_mark(self._first_indexes[-1], self._end), MARK_POSITION)
         except OSError as error:
             self._needs_new_file = True
             logger.warning("%s: can't write the sync marker (%s)", self._path(self._first_indexes[-1]), error)

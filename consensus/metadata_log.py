@@ -17,7 +17,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
 
-from walrusmq.consensus.durable_file import Files
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES
 from walrusmq.consensus.errors import (
     CommandTooLarge,
@@ -42,6 +41,7 @@ from walrusmq.consensus.raft.types import NOBODY, Message, Role, Snapshot
 from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.files import Files
 
 logger = logging.getLogger("walrusmq.metadata")
 

@@ -11,7 +11,8 @@ import logging
 import os
 from collections.abc import Iterator
 
-from walrusmq.consensus.durable_file import Files, write_all
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -36,7 +37,7 @@ class Reserve:
         try:
             with self._opened() as (fd, size):
                 # a file system that compresses would store zeros in no space at all
-                write_all(self._files, fd, os.urandom(max(0, RESERVE_BYTES - size)), size)
+                write_exactly(self._files, fd, os.urandom(max(0, RESERVE_BYTES - size)), size)
             self._is_full = True
         except OSError as error:
             logger.debug("%s can't be filled yet: %s", self._path, error)

@@ -16,10 +16,11 @@ import logging
 import os
 import struct
 
-from walrusmq.consensus.durable_file import Files, read_file, write_durably
 from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, Snapshot
 from walrusmq.protocol.records.crc import crc32c
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_file, write_durably
 
 logger = logging.getLogger("walrusmq.metadata")
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import struct
 
-from walrusmq.consensus.durable_file import Files, read_file, write_durably
 from walrusmq.consensus.errors import MetadataDamaged, NewerFormat
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.protocol.records.crc import crc32c
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_file, write_durably
 
 FILE_NAME = "hard_state"
 FORMAT_VERSION = 1

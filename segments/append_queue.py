@@ -29,7 +29,8 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
-from walrusmq.segments.background import FairThreads
+from walrusmq.runtime.background import FairThreads
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig
@@ -37,7 +38,6 @@ from walrusmq.segments.missing_codecs import warn_of
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
-from walrusmq.segments.stopwatch import perf_counter
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -16,11 +16,11 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.segments.files import Files
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.files import Files
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
-from walrusmq.segments.stopwatch import perf_counter
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -14,14 +14,15 @@ from typing import TYPE_CHECKING
 
 from walrusmq.protocol.records.record_bytes import batch_keys
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
-from walrusmq.segments.background import Pace
+from walrusmq.runtime.background import Pace
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.compaction import CompactionRules, Kept, NewestOffsets, compacted
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder
-from walrusmq.segments.log.small_files import read_exactly, read_whole, unwrap, wrap, write_exactly, write_whole
+from walrusmq.segments.log.small_files import unwrap, wrap
 from walrusmq.segments.lookups import batch_with_max_timestamp
 
 if TYPE_CHECKING:

@@ -6,9 +6,9 @@ on a thread, and may raise OSError.
 
 from __future__ import annotations
 
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import UNFINISHED, read_exactly, write_exactly
 from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, PRODUCERS, PartitionFolder
-from walrusmq.segments.log.small_files import UNFINISHED, read_exactly, write_exactly
 
 PART_BYTES = 1 << 20
 """What is read, sent and synced at a time."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from typing import NamedTuple
 
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_whole
 from walrusmq.segments.log.checkpoint import MARKER_FILE
-from walrusmq.segments.log.small_files import read_whole, write_whole
 from walrusmq.segments.stamps import is_copy, is_other_id, mark_as_copy, stamp
 
 logger = logging.getLogger("walrusmq.segments")

@@ -11,8 +11,8 @@ from __future__ import annotations
 import errno
 import logging
 
+from walrusmq.runtime.files import Files
 from walrusmq.segments.commit import StoreCounters
-from walrusmq.segments.files import Files
 
 logger = logging.getLogger("walrusmq.segments")
 

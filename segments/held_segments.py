@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers, scan_verified
-from walrusmq.segments.background import Background, Pace
+from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.sealed_log import SealedLog
-from walrusmq.segments.log.small_files import read_exactly
 from walrusmq.segments.lookups import search_sealed
 from walrusmq.segments.reading import OffsetInGap, cut_sealed
 

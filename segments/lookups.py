@@ -16,15 +16,15 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.record_bytes import first_since, unpack
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
-from walrusmq.segments.background import Background, Pace
+from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.log_walk import find_batch
 from walrusmq.segments.log.sealed_log import SealedLog
-from walrusmq.segments.log.small_files import read_exactly
 from walrusmq.segments.missing_codecs import warn_of
 
 MAX_LOOKUP_BYTES = 32 << 20

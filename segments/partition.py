@@ -31,6 +31,7 @@ from walrusmq.protocol.records.header import (
     set_create_time,
     set_log_append_time,
 )
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.facts import OpenSegment, SealedSegment
@@ -43,7 +44,6 @@ from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, Timesta
 from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.reading import ReadEnds
 from walrusmq.segments.shared import Shared
-from walrusmq.segments.stopwatch import perf_counter
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 
 logger = logging.getLogger("walrusmq.segments")

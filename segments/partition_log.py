@@ -21,9 +21,9 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import encode_batch
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment, place_of
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.checkpoint import TrustedPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG

@@ -18,7 +18,7 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.record_bytes import pack, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
-from walrusmq.segments.background import Pace
+from walrusmq.runtime.background import Pace
 from walrusmq.segments.facts import NO_TIMESTAMP
 from walrusmq.segments.log_config import LogConfig, TimestampType
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.log_walk import batch_size, find_batch, last_boundary

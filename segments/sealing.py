@@ -14,8 +14,8 @@ from typing import TypeVar
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.files import Files
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG

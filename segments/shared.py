@@ -7,16 +7,17 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from walrusmq.segments.background import Background, Removals
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.files import Files
 from walrusmq.segments.commit import CommitThread, StoreCounters
 from walrusmq.segments.facts import OpenSegment, SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.sealed_log import IndexCache, SealedLog
+from walrusmq.segments.removals import Removals
 
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""

@@ -15,15 +15,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
-from walrusmq.segments.log.small_files import write_exactly
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
-from walrusmq.segments.stopwatch import perf_counter
 
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
 
+    from walrusmq.runtime.files import Files
     from walrusmq.segments.commit import StoreCounters
-    from walrusmq.segments.files import Files
     from walrusmq.segments.log.handles import OpenFile
 
 logger = logging.getLogger("walrusmq.segments")

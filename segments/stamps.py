@@ -6,8 +6,8 @@ stop writes a new stamp, so an older one is also noticed if it was written over 
 
 from __future__ import annotations
 
-from walrusmq.segments.files import Files
-from walrusmq.segments.log.small_files import UNFINISHED, read_whole, write_exactly, write_whole
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_exactly, write_whole
 
 STAMP_FILE = "stamp"
 STAMP_FILES = frozenset({STAMP_FILE, STAMP_FILE + UNFINISHED})

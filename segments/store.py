@@ -8,11 +8,12 @@ from collections.abc import Container, Iterator, Sequence
 from functools import partial
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
+from walrusmq.runtime.clock import Clock, perf_counter
+from walrusmq.runtime.files import Files
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
 from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, is_taken_over
-from walrusmq.segments.files import Files
 from walrusmq.segments.folder_use import TOPICS_FOLDER, note_use
 from walrusmq.segments.held_segments import HeldSegment, HeldSegments, Stretch
 from walrusmq.segments.log.checkpoint import Points, TrustedPoint, leave_marker, take_marker
@@ -32,10 +33,9 @@ from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition
-from walrusmq.segments.shared import Clock, Shared
+from walrusmq.segments.shared import Shared
 from walrusmq.segments.slow_writes import SlowWrites
 from walrusmq.segments.stamps import STAMP_FILES
-from walrusmq.segments.stopwatch import perf_counter
 from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.segments")

@@ -17,10 +17,10 @@ from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.record_bytes import Pause, WronglyNumbered, walk
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
-from walrusmq.segments.background import Pace
+from walrusmq.runtime.background import Pace
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.reading import UnreadableStretches
-from walrusmq.segments.stopwatch import perf_counter
 
 if TYPE_CHECKING:
     from asyncio import Future

@@ -13,8 +13,8 @@ from dataclasses import replace
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
+from walrusmq.runtime.files import Files
 from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, place_of
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder

@@ -11,13 +11,13 @@ from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.data_folder import FORMAT_VERSION, Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.sockets import is_wildcard
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
-from walrusmq.consensus.transport.address import Address
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.sockets import is_wildcard
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -11,9 +11,9 @@ import heapq
 from collections.abc import Awaitable, Callable
 from itertools import count
 
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
+from walrusmq.runtime.tasks import Tasks
 
 PATIENCE_MS = 500
 """How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""

@@ -12,13 +12,14 @@ from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.data_folder import Identity, MembersUnknown, OwnCluster
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback, naming_setting
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
+from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.life import Life
+from walrusmq.runtime.sockets import naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer

@@ -11,12 +11,12 @@ from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -17,12 +17,12 @@ from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.tasks import end_task
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -34,7 +34,7 @@ from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.raft.configuration import Configuration, decode_configuration, encode_configuration
 from walrusmq.consensus.raft.types import HardState
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.segments.files import Files, OsFiles
+from walrusmq.runtime.files import Files, OsFiles
 
 UNUSABLE = (
     DataFolderError,

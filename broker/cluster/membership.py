@@ -23,13 +23,12 @@ from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.sockets import HostPort
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.errors import NoCommonVersion, SecretNeeded, TransportError, WrongSecret
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
+from walrusmq.runtime.address import Address, HostPort
 
 if TYPE_CHECKING:
     from walrusmq.consensus.transport.transport import Transport

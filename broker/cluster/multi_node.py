@@ -26,13 +26,8 @@ from walrusmq.broker.metadata.commands import UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.sockets import HostPort
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.errors import NotLeader
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import AnswerTimedOut
 from walrusmq.consensus.transport.hello import Peer
@@ -45,6 +40,10 @@ from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRe
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
+from walrusmq.runtime.address import Address, HostPort
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.life import Life
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -12,9 +12,6 @@ from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.placement import is_draining
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.sockets import HostPort
-from walrusmq.broker.runtime.tasks import SharedWork
 from walrusmq.consensus.raft.configuration import Member
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
@@ -28,6 +25,9 @@ from walrusmq.protocol.messages.internal.describe_members import (
     MemberState,
 )
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse, HeardNode
+from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.tasks import SharedWork
 
 PATIENCE_MS = 1_000
 """A node that takes longer to respond is listed without its own report."""

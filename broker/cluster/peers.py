@@ -18,13 +18,11 @@ from walrusmq.broker.data_folder import FORMAT_VERSION, Identity
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.sockets import HostPort, farthest, is_wildcard, naming_setting, reachable
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.consensus.raft.errors import NotLeader, UnsoundMessage
 from walrusmq.consensus.raft.types import NOBODY, Message
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.consensus.transport.hello import Identity as TransportIdentity
@@ -35,6 +33,8 @@ from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 from walrusmq.protocol.messages.internal.relay import RelayRequest
+from walrusmq.runtime.address import Address, HostPort
+from walrusmq.runtime.sockets import farthest, is_wildcard, naming_setting, reachable
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -23,13 +23,13 @@ from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.life import Life
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, PeerUnreachable, TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -22,6 +21,7 @@ from walrusmq.protocol.errors import ErrorCode, InvalidRequest, MalformedMessage
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, LAST_VERSION, RAFT_MESSAGES_KEY, RELAY_KEY, Purpose
 from walrusmq.protocol.messages.internal.relay import RelayRequest, RelayResponse
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 

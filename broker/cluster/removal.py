@@ -18,9 +18,6 @@ from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
 from walrusmq.broker.metadata.image import NodeInUse, NodeNotRegistered
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.life import Life
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.configuration import Configuration, RemoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
@@ -31,6 +28,9 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, error_for
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.life import Life
+from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage

@@ -11,9 +11,9 @@ from walrusmq.broker.gateway.link import NoAnswer
 from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
 from walrusmq.broker.handlers.partition_placement import NO_EPOCH
-from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
+from walrusmq.runtime.time_slicer import Steps
 
 Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.gateway.link import NoAnswer, PendingResponse, format_of, header
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.settings.node_settings import MAX_PORT
 from walrusmq.protocol.errors import LongMessage, TooManyElements
+from walrusmq.runtime.address import HostPort, is_loopback
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.lanes import Lanes

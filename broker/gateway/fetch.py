@@ -14,7 +14,6 @@ from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wanted_partitions
 from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
-from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.fetch import (
@@ -26,6 +25,7 @@ from walrusmq.protocol.messages.fetch import (
     LeaderIdAndEpoch,
     PartitionData,
 )
+from walrusmq.runtime.time_slicer import Steps
 
 #: The limit on record bytes in one response, not counting its first batch. They pass through memory.
 MAX_ANSWER_BYTES = 1 << 23

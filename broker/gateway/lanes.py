@@ -22,8 +22,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from walrusmq.broker.gateway.link import Link, NoAnswer, format_of, header
 from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S, Links
 from walrusmq.broker.handlers.produce import FIRST_VERSION_WITH_IDS, last_of_each
-from walrusmq.broker.runtime.turns import Steps
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_ANSWER, PRODUCE_KEY
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.produce import (
@@ -35,6 +33,8 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
+from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.log.producers import REFUSAL_MS, is_behind
 
 if TYPE_CHECKING:

@@ -14,9 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 import walrusmq
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback, send_unpaced
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
-from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -31,6 +29,9 @@ from walrusmq.protocol.frames import (
 )
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.sockets import send_unpaced
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.response_memory import Account

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.link import header
-from walrusmq.broker.runtime.turns import at_once
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import PRODUCE_KEY, Route
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.produce import ProduceRequest
+from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.waits import Deferred
 
 
 def produce(request: ProduceRequest, context: GatewayContext) -> Deferred:

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
 from walrusmq.broker.gateway.link import Link, Upstream
-from walrusmq.broker.runtime.sockets import HostPort, is_wildcard
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.sockets import is_wildcard
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

@@ -29,16 +29,16 @@ from walrusmq.broker.groups.offsets import (
     offset_removal,
 )
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.protocol.errors import GroupMaxSizeReached, InvalidCommitOffsetSize, KafkaError, NotCoordinator
 from walrusmq.protocol.messages.group_records import OffsetCommitKey, OffsetCommitValue
 from walrusmq.protocol.primitives import ZERO_UUID
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.commit import Acknowledged, settles
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.offsets_log import OffsetsLog
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.runtime.turns import Turns
+    from walrusmq.runtime.time_slicer import Turns
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")

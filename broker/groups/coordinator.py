@@ -17,8 +17,6 @@ from walrusmq.broker.groups.offsets import group_record
 from walrusmq.broker.groups.offsets_log import OffsetsLog
 from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, RolloverSegment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.runtime.tasks import Tasks
-from walrusmq.broker.runtime.waits import Alarms, Deferred
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -30,15 +28,17 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, OffsetCommitKey, OffsetCommitValue
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.waits import Alarms, Deferred
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.runtime.turns import Turns
-    from walrusmq.broker.runtime.waits import Deadlines
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.waits import Deadlines
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from walrusmq.broker.runtime.shares import Shares
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import (
     GroupMaxSizeReached,
@@ -19,6 +18,7 @@ from walrusmq.protocol.errors import (
     MalformedMessage,
 )
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+from walrusmq.runtime.shares import Shares
 
 logger = logging.getLogger("walrusmq.groups")
 

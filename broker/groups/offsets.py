@@ -7,7 +7,6 @@ from functools import lru_cache
 from struct import Struct, error, iter_unpack
 from typing import Any, NamedTuple
 
-from walrusmq.broker.runtime.shares import Shares
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.group_records import (
@@ -19,6 +18,7 @@ from walrusmq.protocol.messages.group_records import (
 )
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.batch import Record
+from walrusmq.runtime.shares import Shares
 
 NO_EPOCH = -1
 NO_EXPIRY_MS = -1

@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.runtime.turns import Turns
-    from walrusmq.broker.runtime.waits import Deadlines
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.waits import Deadlines
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.registration import NETWORK_ADDRESS
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.runtime.sockets import HostPort, is_loopback
+from walrusmq.runtime.address import HostPort, is_loopback
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage, TopicKey

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.placement import checked_nodes
-from walrusmq.broker.runtime.turns import batches
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -27,6 +26,7 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
     ReassignableTopicResponse,
 )
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE
+from walrusmq.runtime.time_slicer import batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

@@ -14,12 +14,12 @@ from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
-from walrusmq.broker.runtime.clock import Clock
-from walrusmq.broker.runtime.tasks import SharedWork
-from walrusmq.broker.runtime.turns import Turns
-from walrusmq.broker.runtime.waits import Deadlines
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.waits import Deadlines
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.store import SegmentStore
 

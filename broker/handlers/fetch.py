@@ -21,8 +21,6 @@ from walrusmq.broker.handlers.fetch_sessions import (
     TopicKey,
     WantedPartition,
 )
-from walrusmq.broker.runtime.turns import at_once
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import FETCH_KEY, handles, handles_long
 from walrusmq.broker.server.response_writer import release as release_parts
 from walrusmq.protocol.errors import ErrorCode, KafkaError, OffsetOutOfRange
@@ -35,10 +33,12 @@ from walrusmq.protocol.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
+from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.partition import Partition
 
 if TYPE_CHECKING:
-    from walrusmq.broker.runtime.turns import Steps
+    from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.log.open_log import OpenLog
 
 #: The first version that names topics by id (KIP-516).

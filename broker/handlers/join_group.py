@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from walrusmq.broker.groups.group_messages import refused_join
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InconsistentGroupProtocol, KafkaError, NotCoordinator, UnknownMemberId
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
+from walrusmq.runtime.waits import Deferred
 
 #: From this version on, a member without an id is given one first, and joins with it (KIP-394).
 FIRST_VERSION_WITH_IDS_FIRST = 4

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.turns import batches
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse, MemberResponse
+from walrusmq.runtime.time_slicer import batches
 
 FIRST_VERSION_WITH_SEVERAL = 3
 #: How many members are removed together, so that they cause only one rebalance.

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.turns import batches
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, IllegalGeneration, KafkaError
 from walrusmq.protocol.messages.offset_commit import (
@@ -20,6 +19,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 )
+from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.commit import settles
 
 if TYPE_CHECKING:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.produce_fast_path import RepeatedProduce, longest_wait_s
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_ANSWER,
@@ -45,12 +44,13 @@ from walrusmq.protocol.messages.produce import (
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import TransactionsNotSupported, codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
+from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.append_queue import Waiting
 from walrusmq.segments.preparation import RecordsRefused
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import TopicKey
-    from walrusmq.broker.runtime.turns import Steps
+    from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.partition import Appended, Partition
 
 #: From this version on topics have ids and no names (KIP-516).

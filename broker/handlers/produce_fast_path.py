@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.waits import Deadlines, Deferred
 from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_ANSWER, Route
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import InvalidTimestamp, KafkaError, RequestTimedOut
@@ -25,6 +24,7 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.waits import Deadlines, Deferred
 from walrusmq.segments.log.producers import EarlierBatchesPending
 from walrusmq.segments.partition import Partition
 

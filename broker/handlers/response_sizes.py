@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from typing import TypeVar
 
-from walrusmq.broker.runtime.turns import Turns
 from walrusmq.protocol.errors import InvalidRequest
+from walrusmq.runtime.time_slicer import Turns
 
 #: The limit on strings and bytes in a response: less than the 100 MB that librdkafka accepts by default
 #: (receive.message.max.bytes).

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
+from walrusmq.runtime.waits import Deferred
 
 #: From this version on, a member must state the protocol that it expects (KIP-559).
 FIRST_VERSION_WITH_PROTOCOL = 5

@@ -16,8 +16,8 @@ from walrusmq.broker.metadata.topics import is_internal
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.runtime.turns import Steps
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.time_slicer import Steps
 
 MOVES_AT_ONCE = 100
 """How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""

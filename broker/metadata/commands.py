@@ -13,12 +13,12 @@ import struct
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from walrusmq.broker.runtime.turns import Steps, at_once
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, UnsupportedVersion
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Int8, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
+from walrusmq.runtime.time_slicer import Steps, at_once
 
 FIRST_FEATURE_LEVEL = 1
 FEATURE_LEVEL = 2

@@ -9,8 +9,8 @@ from typing import Any
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, RegisterNode, SetFeatureLevel, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import end_task
 
 logger = logging.getLogger("walrusmq.metadata")
 

@@ -56,7 +56,6 @@ from walrusmq.broker.metadata.refusals import (
     StaleRollover,
 )
 from walrusmq.broker.metadata.snapshot import decode_image, encode_image
-from walrusmq.broker.runtime.turns import Steps, at_once
 from walrusmq.protocol.errors import (
     InvalidPartitions,
     InvalidReplicaAssignment,
@@ -68,6 +67,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
+from walrusmq.runtime.time_slicer import Steps, at_once
 from walrusmq.segments.facts import OpenSegment, SealedSegment, place_of
 
 __all__ = [

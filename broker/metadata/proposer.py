@@ -9,9 +9,9 @@ from weakref import WeakValueDictionary
 
 from walrusmq.broker.metadata.commands import encode_command_in_steps
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.runtime.turns import Turns, batches
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
+from walrusmq.runtime.time_slicer import Turns, batches
 
 #: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_TURN = 50

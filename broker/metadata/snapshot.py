@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from walrusmq.broker.metadata.commands import EXPLICIT_EPOCHS_LEVEL, CommandListener, NamedValue
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
-from walrusmq.broker.runtime.turns import Steps
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
+from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 if TYPE_CHECKING:

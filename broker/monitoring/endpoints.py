@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.runtime.tasks import SharedWork
-from walrusmq.broker.runtime.turns import Turns
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.time_slicer import Turns
 
 if TYPE_CHECKING:
     from walrusmq.metrics import Metrics

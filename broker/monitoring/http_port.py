@@ -13,8 +13,9 @@ from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
 from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import Census
 from walrusmq.broker.overview import PATHS
-from walrusmq.broker.runtime.sockets import HostPort, naming_setting
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
+from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.sockets import naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
@@ -22,10 +23,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.monitoring.readiness import Readiness
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
-    from walrusmq.broker.runtime.life import Life
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.server.tracing import Tracer
+    from walrusmq.runtime.life import Life
 
 
 class HttpPort:

@@ -62,10 +62,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.runtime.turns import Steps
     from walrusmq.broker.server.listener import Listener
     from walrusmq.metrics.catalogue import Metric
     from walrusmq.metrics.counters import Reading
+    from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.store import SegmentStore
 
 

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.leases import Leases
-    from walrusmq.broker.runtime.life import Life
+    from walrusmq.runtime.life import Life
     from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.

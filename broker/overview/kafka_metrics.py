@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, inherited_text
-from walrusmq.broker.settings.value_types import Address
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.metrics.kafka_names import (
     AT_MIN_ISR,
@@ -39,15 +38,16 @@ from walrusmq.metrics.kafka_names import (
     UNDER_MIN_ISR,
     UNDER_REPLICATED,
 )
+from walrusmq.runtime.address import Address
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
     from walrusmq.broker.overview.lag import Lag
-    from walrusmq.broker.runtime.turns import Steps, Turns
     from walrusmq.broker.settings import Settings
     from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
+    from walrusmq.runtime.time_slicer import Steps, Turns
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 NUMERIC_CONFIGS = ("retention.ms", "retention.bytes", "segment.bytes")

@@ -8,9 +8,9 @@ from concurrent.futures import Future
 from threading import Thread
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from walrusmq.broker.runtime.sockets import is_loopback
 from walrusmq.client.consumer import Consumer
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.runtime.address import is_loopback
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import TopicImage

@@ -25,8 +25,8 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.placement import is_draining
 from walrusmq.broker.overview.problems import problems, warnings
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, chain_json, topic_json
-from walrusmq.broker.runtime.tasks import end_task
-from walrusmq.broker.settings.value_types import Address
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.tasks import end_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.data_folder import Identity
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
     from walrusmq.broker.overview.lag import Lag, LagWatch
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.time_slicer import Turns
 
 logger = logging.getLogger("walrusmq.overview")
 

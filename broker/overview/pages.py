@@ -13,10 +13,10 @@ from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.overview.lag import LagWatch
 from walrusmq.broker.overview.last_records import LastRecords, may_read
 from walrusmq.broker.overview.live_picture import LivePicture, client_address
-from walrusmq.broker.runtime.tasks import SharedWork
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.errors import ClientError
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import SharedWork
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services

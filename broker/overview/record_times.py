@@ -19,8 +19,8 @@ from walrusmq.segments.held_segments import HeldSegment
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image_parts import PartitionImage
+    from walrusmq.runtime.files import Files
     from walrusmq.segments.facts import SealedSegment
-    from walrusmq.segments.files import Files
     from walrusmq.segments.partition import Partition
     from walrusmq.segments.store import SegmentStore
 

@@ -7,18 +7,18 @@ import logging
 from collections.abc import Awaitable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
-from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.tasks import end_task
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.compaction_rounds import CompactionRounds
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
     from walrusmq.metrics import Metrics
+    from walrusmq.runtime.clock import Clock
     from walrusmq.segments.log_config import Compaction
     from walrusmq.segments.partition import Partition
     from walrusmq.segments.store import SegmentStore

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.placement import is_compacted
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.held_segments import HeldSegment
 
 if TYPE_CHECKING:
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.time_slicer import Turns
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.cleaner")

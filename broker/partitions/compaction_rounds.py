@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from walrusmq.broker.metadata.commands import CompactSegment
 from walrusmq.broker.metadata.image import StaleCompaction
 from walrusmq.protocol.errors import UnknownTopicId
-from walrusmq.segments.background import Pace
+from walrusmq.runtime.background import Pace
 from walrusmq.segments.compacted_files import (
     CompactedFiles,
     first_timestamp,
@@ -31,9 +31,9 @@ from walrusmq.segments.log_config import FOREVER
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.metrics import Metrics
-    from walrusmq.segments.files import Files
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.files import Files
     from walrusmq.segments.log_config import Compaction
     from walrusmq.segments.partition import Partition
     from walrusmq.segments.store import SegmentStore

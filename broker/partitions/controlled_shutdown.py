@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.partitions.hand_overs import PASS_ON_S
-from walrusmq.broker.runtime.turns import Turns, batches
+from walrusmq.runtime.time_slicer import Turns, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.partitions.colocation import Colocation

@@ -7,11 +7,11 @@ import logging
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.placement import takers_of_segment
-from walrusmq.broker.runtime.tasks import end_task
-from walrusmq.broker.runtime.turns import batches
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
+from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.held_segments import HeldSegment
 
 if TYPE_CHECKING:
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.consensus.transport.hello import Peer
+    from walrusmq.runtime.time_slicer import Turns
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -12,7 +12,6 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     EarlyBatch,
@@ -20,13 +19,14 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandOverBatchesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.log.producers import HAND_OVER_MS, is_behind
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.partitions.remote_reads import Ask
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.clock import Clock
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")

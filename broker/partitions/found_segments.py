@@ -23,8 +23,8 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.rollovers import RETRY_S, rollover_command
-from walrusmq.broker.runtime.turns import batches
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.facts import place_of
 
 if TYPE_CHECKING:
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.clock import Clock
     from walrusmq.segments.facts import SealedSegment
     from walrusmq.segments.folder_use import Restored
     from walrusmq.segments.store import SegmentStore

@@ -11,7 +11,6 @@ from collections import deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import NotSent, TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, NotLeaderOrFollower, RequestTimedOut, error_for
 from walrusmq.protocol.messages.internal.hand_over_batches import (
@@ -20,6 +19,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandOverBatchesRequest,
     HandOverBatchesResponse,
 )
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.append_queue import Done, HandedOver
 from walrusmq.segments.partition import Appended
 

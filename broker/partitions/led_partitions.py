@@ -19,7 +19,6 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
@@ -28,6 +27,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.held_segments import HeldSegment
 
 if TYPE_CHECKING:
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
     from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
     from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.time_slicer import Turns
     from walrusmq.segments.append_queue import AppendQueue, Done
     from walrusmq.segments.facts import OpenSegment, SealedSegment
     from walrusmq.segments.log_config import LogConfig

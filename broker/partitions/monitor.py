@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import SetFeatureLevel
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.retention import Retention
     from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.clock import Clock
 
 logger = logging.getLogger("walrusmq.monitor")
 

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.runtime.turns import Turns
+    from walrusmq.runtime.time_slicer import Turns
 
 
 class Held(NamedTuple):

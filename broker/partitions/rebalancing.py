@@ -7,8 +7,8 @@ import logging
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
-from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower, ReplicaNotAvailable, RequestTimedOut
+from walrusmq.runtime.tasks import end_task
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.time_slicer import Turns
 
 logger = logging.getLogger("walrusmq.partitions")
 

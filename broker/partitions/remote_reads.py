@@ -11,11 +11,11 @@ from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.partition import Partition
 

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.metrics import Metrics
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.time_slicer import Turns
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.retention")

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Protocol, cast
 
-from walrusmq.broker.runtime.sockets import has_hung_up, is_loopback, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.broker.server.refusals import describe_first_bytes
 from walrusmq.broker.server.request_memory import (
@@ -23,14 +22,16 @@ from walrusmq.broker.server.request_memory import (
     enlarged,
 )
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
+from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.sockets import has_hung_up, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 if TYPE_CHECKING:
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.broker.server.handling import Repeated, RequestContext
-    from walrusmq.broker.server.refusals import LogBudget
     from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
     from walrusmq.metrics.counters import Metrics
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.log_budget import LogBudget
 
 logger = logging.getLogger("walrusmq.connection")
 

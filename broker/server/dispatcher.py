@@ -13,7 +13,6 @@ from struct import Struct
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import (
     API_VERSIONS_KEY,
     CLOSE_CONNECTION,
@@ -31,13 +30,14 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.waits import Deferred
 
 if TYPE_CHECKING:
-    from walrusmq.broker.runtime.clock import Clock
-    from walrusmq.broker.runtime.turns import Turns
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.response_writer import Slot
     from walrusmq.metrics.counters import Metrics
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.time_slicer import Turns
 
 logger = logging.getLogger("walrusmq.dispatcher")
 

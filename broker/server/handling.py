@@ -15,8 +15,8 @@ from walrusmq.protocol.primitives import Array
 from walrusmq.protocol.schema import Schema, is_declared, schema_of
 
 if TYPE_CHECKING:
-    from walrusmq.broker.runtime.turns import Steps
     from walrusmq.metrics.counters import Metrics
+    from walrusmq.runtime.time_slicer import Steps
 
 Function = Callable[[Any, Any], Any]
 """Takes a request and its context."""

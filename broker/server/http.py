@@ -16,9 +16,9 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from walrusmq.broker.runtime.tasks import Tasks, end_task
-from walrusmq.broker.server.refusals import LogBudget
-from walrusmq.consensus.transport.listening import close_soon, has_closed
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.sockets import close_soon, has_closed
+from walrusmq.runtime.tasks import Tasks, end_task
 
 logger = logging.getLogger("walrusmq.http")
 

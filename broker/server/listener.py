@@ -10,16 +10,15 @@ from collections import Counter, deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.runtime.sockets import bound_socket
-from walrusmq.broker.runtime.tasks import end_task
 from walrusmq.broker.server.connection import Connection, Dispatching
-from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
-from walrusmq.consensus.transport.listening import close_soon, has_closed
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.sockets import bound_socket, close_soon, has_closed
+from walrusmq.runtime.tasks import end_task
 
 if TYPE_CHECKING:
-    from walrusmq.broker.runtime.clock import Clock
     from walrusmq.metrics.counters import Metrics
+    from walrusmq.runtime.clock import Clock
 
 logger = logging.getLogger("walrusmq.listener")
 

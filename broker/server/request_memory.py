@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from mmap import MAP_PRIVATE, mmap
 from typing import Protocol, TypeVar
 
-from walrusmq.broker.runtime.shares import Shares
-from walrusmq.broker.runtime.turns import Steps
+from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.time_slicer import Steps
 
 #: All connections share one receive buffer: its content is handled before anything else is read.
 RECEIVE_BUFFER_BYTES = 1 << 20

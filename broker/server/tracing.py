@@ -14,9 +14,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.log_budget import LogBudget
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.connection import Connection

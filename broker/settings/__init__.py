@@ -17,7 +17,8 @@ from walrusmq.broker.settings.sources import (
     kafkas,
     ours,
 )
-from walrusmq.broker.settings.value_types import LOOPBACK, Address
+from walrusmq.broker.settings.value_types import LOOPBACK
+from walrusmq.runtime.address import Address
 
 __all__ = [
     "CONFIG_VARIABLE",

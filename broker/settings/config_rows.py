@@ -9,8 +9,9 @@ from typing import NamedTuple
 
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, MS_PER_UNIT, Setting, Source
-from walrusmq.broker.settings.value_types import Address, ConfigType
+from walrusmq.broker.settings.value_types import ConfigType
 from walrusmq.protocol.errors import InvalidRequest
+from walrusmq.runtime.address import Address
 
 HostPort = tuple[str, int]
 

@@ -13,7 +13,6 @@ import os
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
-from walrusmq.broker.runtime.process import share_of_segments
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
     KAFKAS_NAMES,
@@ -35,7 +34,6 @@ from walrusmq.broker.settings.value_types import (
     LOOPBACK,
     MAX_INT32,
     MAX_INT64,
-    Address,
     AddressesText,
     AddressText,
     Boolean,
@@ -47,6 +45,8 @@ from walrusmq.broker.settings.value_types import (
     Text,
     missing_codec,
 )
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.process import share_of_segments
 
 logger = logging.getLogger("walrusmq.settings")
 

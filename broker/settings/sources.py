@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES, WrongValue, plain_text
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, Integer, ValueType
-from walrusmq.saved_text import UnreadableText, expand_path, unquoted
+from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
 
 logger = logging.getLogger("walrusmq.settings")
 

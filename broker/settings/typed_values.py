@@ -23,7 +23,7 @@ from walrusmq.broker.settings.value_types import (
     ValueType,
     WordList,
 )
-from walrusmq.saved_text import UnreadableText, expand_path
+from walrusmq.runtime.saved_text import UnreadableText, expand_path
 
 if TYPE_CHECKING:
     from fractions import Fraction

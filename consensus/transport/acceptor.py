@@ -13,11 +13,12 @@ from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import IdTaken, SecretNeeded, StaleIncarnation, TooManyJoining
 from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
-from walrusmq.consensus.transport.listening import close_soon, has_closed, is_loopback
 from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError
+from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.sockets import close_soon, has_closed
 
 logger = logging.getLogger("walrusmq.transport")
 

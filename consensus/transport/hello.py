@@ -15,7 +15,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from walrusmq.consensus.transport.address import MAX_HOST_LENGTH, Address
 from walrusmq.consensus.transport.errors import (
     HelloRefused,
     IdTaken,
@@ -35,6 +34,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import FIRST_VERSION, HELLO_KEY, HELLO_PROOF_KEY, LAST_VERSION, Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofRequest, HelloProofResponse
+from walrusmq.runtime.address import MAX_HOST_LENGTH, Address
 
 T = TypeVar("T")
 

@@ -10,11 +10,11 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import NotJoined, TransportError
 from walrusmq.protocol.messages.internal import Purpose
+from walrusmq.runtime.address import Address
 
 logger = logging.getLogger("walrusmq.transport")
 

@@ -16,7 +16,6 @@ from typing import Any
 
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
@@ -29,6 +28,7 @@ from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.address import Address
 
 logger = logging.getLogger("walrusmq.transport")
 

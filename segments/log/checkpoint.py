@@ -10,10 +10,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from struct import Struct
 
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_whole
 from walrusmq.segments.facts import OpenSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, PartitionFolder
-from walrusmq.segments.log.small_files import read_whole, unwrap, wrap, write_whole
+from walrusmq.segments.log.small_files import unwrap, wrap
 
 CHECKPOINT_INTERVAL_BYTES = 32 << 20
 """How much log a recovery may have to scan. That takes 50 ms, or 500 ms on a slow disk."""

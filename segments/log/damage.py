@@ -14,9 +14,9 @@ from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
-from walrusmq.segments.log.small_files import UNFINISHED, write_exactly
 
 COPY_BYTES = 1 << 20
 """The buffer size for searching or copying a log."""

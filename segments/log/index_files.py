@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_exactly
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
-from walrusmq.segments.log.small_files import read_whole, write_exactly
 
 SMALL_REST_BYTES = 64 << 10
 """How much of the log's tail may be unindexed. One read covers it, so small segments need no index files."""

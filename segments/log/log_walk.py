@@ -9,7 +9,7 @@ from struct import Struct
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
 
 WALK_BYTES = 4096
 """What one step reads: an index interval's batches when they are small, one batch's header when they are large."""

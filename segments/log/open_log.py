@@ -8,8 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from walrusmq.runtime.files import Buffer, Files
 from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment
-from walrusmq.segments.files import Buffer, Files
 from walrusmq.segments.log.checkpoint import TrustedPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles

@@ -7,10 +7,10 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.set_aside import path_aside
-from walrusmq.segments.log.small_files import UNFINISHED, write_exactly
 
 logger = logging.getLogger("walrusmq.segments")
 

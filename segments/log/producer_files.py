@@ -11,12 +11,13 @@ from functools import partial
 from struct import Struct
 
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_whole
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producers import Producers, Snapshot, decode_snapshot, encode_snapshot
-from walrusmq.segments.log.small_files import read_whole, unwrap, wrap, write_whole
+from walrusmq.segments.log.small_files import unwrap, wrap
 
 _KIND = b"WQpr"
 _VERSION = 1

@@ -13,8 +13,9 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.checkpoint import TrustedPoint, read_checkpoint
 from walrusmq.segments.log.damage import COPY_BYTES, LogPlace, Stretch, find_damage, scan_in_order, take_out
 from walrusmq.segments.log.index_files import IndexFiles
@@ -23,7 +24,6 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producers import Producers, decode_snapshot
-from walrusmq.segments.log.small_files import write_exactly
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog, Read
-from walrusmq.segments.background import Background
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.files import Files
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import Files
 from walrusmq.segments.log.damage import LogPlace, Stretch, find_damage, scan_in_order, take_out
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.index_files import IndexFiles

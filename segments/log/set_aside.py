@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import count
 
-from walrusmq.segments.files import Files
+from walrusmq.runtime.files import Files
 
 SET_ASIDE = "set-aside"
 """A folder beside those of the partitions."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.segments.files import Buffer, Files
+from walrusmq.runtime.files import Buffer, Files
 
 _HEAD = Struct("<4sHxxIQ")  # kind, version, CRC-32C of the payload, its size
 UNFINISHED = ".new"

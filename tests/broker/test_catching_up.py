@@ -23,7 +23,6 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.node import Node
-from walrusmq.broker.runtime.turns import at_once
 from walrusmq.consensus.errors import ProposalUncertain
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -33,6 +32,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest
+from walrusmq.runtime.time_slicer import at_once
 
 NEW_TOPIC_ID = bytes(range(16))
 

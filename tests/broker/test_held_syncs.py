@@ -16,13 +16,13 @@ from support.reading import found_in, only_partition, read_all
 from support.waiting import until
 
 from walrusmq.broker.node import Node
-from walrusmq.broker.runtime.waits import DEADLINE_GRAIN_S
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.waits import DEADLINE_GRAIN_S
 
 LATEST = -1
 ROUND_TRIPS = 20

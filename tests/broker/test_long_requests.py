@@ -22,13 +22,13 @@ from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST
-from walrusmq.broker.runtime.turns import Steps
 from walrusmq.broker.server.request_memory import MAX_OTHER_REQUEST_BYTES
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.runtime.time_slicer import Steps
 
 pytestmark = pytest.mark.slow
 

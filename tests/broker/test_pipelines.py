@@ -10,10 +10,10 @@ import pytest
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
 from support.reading import read_all
 
-from walrusmq.broker.runtime.clock import SystemClock
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.listener import MAX_TURN_S
 from walrusmq.protocol.messages.produce import ProduceRequest
+from walrusmq.runtime.clock import SystemClock
 
 REQUESTS = 300
 

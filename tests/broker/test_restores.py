@@ -17,11 +17,11 @@ from support.reading import only_partition, read_compacted
 
 from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
 from walrusmq.broker.node import Node
-from walrusmq.broker.runtime.clock import SystemClock
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.clock import SystemClock
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 

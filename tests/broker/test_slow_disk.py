@@ -17,8 +17,8 @@ from support.reading import only_partition, read_all
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.runtime.files import Buffer, OsFiles
 from walrusmq.segments import slow_writes
-from walrusmq.segments.files import Buffer, OsFiles
 from walrusmq.segments.partition import SLOW_WRITE_S
 
 VERSION = 12

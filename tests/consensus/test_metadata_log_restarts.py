@@ -17,7 +17,7 @@ from support.seeds import seeds
 
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 
 def test_a_damaged_folder_keeps_the_log_from_starting_and_leaves_nothing_open() -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.copied_files import PartOutOfOrder, begin_copy, copied_path, finish_copy, read_part, write_part
-from walrusmq.segments.files import OsFiles
 from walrusmq.segments.log.partition_folder import INDEX, LOG, PartitionFolder
 
 FILES = OsFiles()

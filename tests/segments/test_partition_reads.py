@@ -28,7 +28,7 @@ from support.segment_stores import (
 
 from walrusmq.protocol.errors import OffsetOutOfRange
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition
 

@@ -29,8 +29,8 @@ from support.segment_stores import (
 )
 
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.facts import OpenSegment
-from walrusmq.segments.files import OsFiles
 from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.sealing import seal

@@ -1,6 +1,6 @@
 """A disk that fails on demand and loses unsynced data when the power is cut.
 
-It is a `walrusmq.segments.files.Files` with real files and descriptors, so a whole node can run on it. The real files
+It is a `walrusmq.runtime.files.Files` with real files and descriptors, so a whole node can run on it. The real files
 act as the page cache. The disk also tracks what has reached the medium: data per sector, names per directory entry.
 After `power_off`, every call fails. `power_on` rewrites the folder as a restarted machine would find it, with
 everything that was synced and a part of the rest that depends on the seed.
@@ -23,7 +23,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from walrusmq.segments.files import Buffer, OsFiles
+from walrusmq.runtime.files import Buffer, OsFiles
 
 SECTOR_BYTES = 512
 

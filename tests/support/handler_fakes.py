@@ -14,15 +14,15 @@ from walrusmq.broker.metadata.commands import CommandListener, RegisterNode, dec
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.runtime.sockets import is_on_this_machine
-from walrusmq.broker.runtime.tasks import SharedWork
-from walrusmq.broker.runtime.turns import Turns
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import FencedLeaderEpoch, KafkaError, UnknownLeaderEpoch
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.sockets import is_on_this_machine
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.time_slicer import Turns
 from walrusmq.segments.log_config import LogConfig
 
 

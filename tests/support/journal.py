@@ -9,9 +9,9 @@ from typing import Any
 
 from support.lossy_disk import LossyDisk
 
-from walrusmq.consensus.durable_file import Files
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import InvalidRequest
+from walrusmq.runtime.files import Files
 
 FOLDER = "/data/metadata"
 PATIENCE_S = 20.0

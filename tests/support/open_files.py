@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 
 class WatchedFiles(OsFiles):

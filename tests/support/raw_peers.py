@@ -11,12 +11,12 @@ from enum import Enum
 from support.hellos import PREFIX_BYTES, Acceptor, dialer, identity
 from support.waiting import PATIENCE_S
 
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.framing import request_frame
 from walrusmq.consensus.transport.hello import DialerHello, Identity
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.address import Address
 
 
 class RawDialer:

@@ -26,7 +26,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.folder_use import USE_FILE
 
 RELEASES = Path(__file__).parent.parent / "data" / "releases"

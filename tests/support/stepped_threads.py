@@ -15,7 +15,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from walrusmq.segments import append_queue, background, commit
+from walrusmq.runtime import background
+from walrusmq.segments import append_queue, commit
 
 MAX_STEPS = 20_000
 """A wait that takes more steps counts as a hang."""

@@ -11,7 +11,6 @@ from support.hellos import identity
 from support.waiting import until
 
 from walrusmq.consensus.raft.types import Message
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.hello import Identity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.secret import Secret
@@ -19,6 +18,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
+from walrusmq.runtime.address import Address
 
 QUICK = TransportTimes(
     connect_ms=500,

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from walrusmq.saved_text import unquoted
+from walrusmq.runtime.saved_text import unquoted
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
 """Duplicated from the broker's settings. Importing them would take a fifth of the time of a short command."""

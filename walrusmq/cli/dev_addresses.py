@@ -11,7 +11,7 @@ from pathlib import Path
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import NODE_FACTS
-from walrusmq.saved_text import read_text
+from walrusmq.runtime.saved_text import read_text
 
 ADDRESSES_NAME = "addresses.json"
 FIRST_PORT = 9092

@@ -21,10 +21,10 @@ from walrusmq.cli.commands import command, count, json_option, tell
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.nodes import UP, described
 from walrusmq.cli.terminal import printable
-from walrusmq.client.addresses import address_text
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
+from walrusmq.runtime.address import address_text
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin

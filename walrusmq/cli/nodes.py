@@ -11,7 +11,6 @@ from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, tell
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.tables import show_table
-from walrusmq.client.addresses import address_text
 from walrusmq.client.errors import ConnectError
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
@@ -19,6 +18,7 @@ from walrusmq.protocol.messages.describe_cluster import (
     DescribeClusterResponse,
     NodeDetails,
 )
+from walrusmq.runtime.address import address_text
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from walrusmq.saved_text import expand_path
+from walrusmq.runtime.saved_text import expand_path
 
 
 class TypedPath(click.Path):

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from walrusmq.cli.record_lines import BASE64
-from walrusmq.saved_text import MAX_LINE_BYTES
+from walrusmq.runtime.saved_text import MAX_LINE_BYTES
 
 MAX_RECORD_BYTES = MAX_LINE_BYTES
 """The limit for an object that is spread over several lines."""

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from walrusmq.cli.record_dumps import BadRecord, DumpReader, OtherJson, Sent
-from walrusmq.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
 
 CHUNK_BYTES = 256 << 10
 MAX_AHEAD_BYTES = 32 << 20

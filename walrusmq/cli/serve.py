@@ -18,10 +18,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq import __version__
-from walrusmq.broker.runtime.process import collect_garbage_quickly, keep_freed_memory, return_freed_memory
-from walrusmq.broker.server.refusals import LogBudget
 from walrusmq.broker.settings import Settings
-from walrusmq.broker.settings.value_types import Address
 from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.local_brokers import noted
 from walrusmq.cli.log_lines import log_to_stderr
@@ -29,6 +26,9 @@ from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile, Readiness
 from walrusmq.cli.settings_command import PRESET, settings_command
 from walrusmq.cli.terminal import say, stop_signals
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.process import collect_garbage_quickly, keep_freed_memory, return_freed_memory
 
 if TYPE_CHECKING:
     from walrusmq.broker.node import Node

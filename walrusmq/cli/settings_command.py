@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from walrusmq.broker.runtime.process import raise_file_limit
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
@@ -30,6 +29,7 @@ from walrusmq.broker.settings.value_types import (
 )
 from walrusmq.cli.commands import SHOWS_ALL, Command, Failed, Option
 from walrusmq.cli.terminal import printable
+from walrusmq.runtime.process import raise_file_limit
 
 MAIN_SETTINGS = (
     "data.dir",

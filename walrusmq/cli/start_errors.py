@@ -6,9 +6,9 @@ import errno
 import socket
 
 from walrusmq.broker.data_folder import DataFolderError
-from walrusmq.broker.runtime.sockets import by_holder
 from walrusmq.broker.settings import SETTINGS, Settings
-from walrusmq.broker.settings.value_types import Address
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.sockets import by_holder
 
 LISTENERS = ("listen", "http.listen", "internal.listen", "gateway.listen")
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from functools import wraps
 from typing import Any, TypeVar, cast
 
-from walrusmq.client.addresses import address_text, parse_addresses
+from walrusmq.client.addresses import parse_addresses
 from walrusmq.client.connection import MAX_THROTTLE_S, SILENCE_S, Connection
 from walrusmq.client.errors import (
     FORKED,
@@ -29,6 +29,7 @@ from walrusmq.client.metadata import Metadata, Node, Topic, can_name_a_topic
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from walrusmq.runtime.address import address_text
 
 CONNECT_TIMEOUT_S = 4.0
 """The timeout per address. A missing broker must be reported within five seconds."""

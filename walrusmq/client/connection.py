@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from socket import gaierror
 from typing import Any, NamedTuple, cast
 
-from walrusmq.client.addresses import address_text
 from walrusmq.client.errors import ConnectError
 from walrusmq.client.login import Login, LoginFailed
 from walrusmq.protocol.errors import MalformedMessage
@@ -26,6 +25,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.schema import schema_of
+from walrusmq.runtime.address import address_text
 
 MAX_ANSWER_BYTES = 256 << 20
 """No broker sends a larger frame. A peer that announces one isn't a broker."""

@@ -7,7 +7,7 @@ import time
 from datetime import timedelta
 from functools import partial
 
-from walrusmq.broker.runtime.clock import CLOCK, SystemClock
+from walrusmq.runtime.clock import CLOCK, SystemClock
 
 _Timespec = ctypes.c_long * 2
 _clock_gettime = ctypes.PyDLL(None).clock_gettime

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
-from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.clock import real_now_ms
 from walrusmq.testing.loop_thread import Forked
 

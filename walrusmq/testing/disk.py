@@ -6,10 +6,10 @@ import errno
 import os
 from typing import TYPE_CHECKING
 
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 if TYPE_CHECKING:
-    from walrusmq.segments.files import Buffer
+    from walrusmq.runtime.files import Buffer
 
 
 class TemporaryDisk(OsFiles):

@@ -8,12 +8,12 @@ import difflib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal, get_args
 
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Route
 from walrusmq.broker.server.response_writer import release
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.messages.fetch import FetchResponse
+from walrusmq.runtime.waits import Deferred
 from walrusmq.testing.contents import OWN_CLIENT_ID
 from walrusmq.testing.refusals import refuse
 

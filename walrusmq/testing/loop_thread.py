@@ -12,7 +12,7 @@ from collections.abc import Coroutine
 from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
-from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.runtime.clock import perf_counter
 
 __tracebackhide__ = True
 

@@ -11,9 +11,9 @@ import pytest
 
 from walrusmq.broker.cluster import applied_everywhere
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
-from walrusmq.broker.runtime.tasks import Tasks
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
+from walrusmq.runtime.tasks import Tasks
 
 
 def run(scenario: Coroutine[Any, Any, None]) -> None:

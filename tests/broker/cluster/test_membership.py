@@ -11,10 +11,10 @@ import pytest
 from walrusmq.broker.cluster import membership
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
+from walrusmq.runtime.address import Address
 
 ONE, TWO, HERE = Address("one", 1), Address("two", 2), Address("three", 3)
 GONE = JoinClusterResponse(error_code=ErrorCode.BROKER_ID_NOT_REGISTERED)

@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartit
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import AddLearner
 from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.framing import read_answer
 from walrusmq.consensus.transport.hello import Identity
 from walrusmq.consensus.transport.raft_messages import to_wire
@@ -26,6 +25,7 @@ from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRe
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 from walrusmq.protocol.messages.internal.raft_messages import RaftMessagesResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
+from walrusmq.runtime.address import Address
 
 STRANGER = 4711
 GUEST = 2

@@ -13,9 +13,6 @@ from support.reading import only_partition
 from walrusmq.broker.gateway import produce as gateway
 from walrusmq.broker.gateway.lanes import Lanes
 from walrusmq.broker.gateway.link import Done, NoAnswer
-from walrusmq.broker.runtime.clock import SystemClock
-from walrusmq.broker.runtime.turns import Turns
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server.request_memory import RequestMemory
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
@@ -26,6 +23,9 @@ from walrusmq.protocol.messages.produce import (
     TopicProduceResponse,
 )
 from walrusmq.protocol.records.batch import Producer, decode_batches
+from walrusmq.runtime.clock import SystemClock
+from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.waits import Deferred
 
 pytestmark = pytest.mark.asyncio
 

@@ -13,7 +13,7 @@ from walrusmq.broker.handlers.addresses import (
     own_address,
 )
 from walrusmq.broker.metadata.commands import EndSession
-from walrusmq.broker.settings.value_types import Address
+from walrusmq.runtime.address import Address
 
 
 def addresses(node: FakeNode, **connection: str) -> list[NodeAddress]:
@@ -58,7 +58,7 @@ def test_a_local_client_can_get_a_loopback_address(host: str) -> None:
 
 
 def test_a_client_on_the_container_host_can_get_a_loopback_address(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.broker.runtime.sockets._default_gateway", lambda: "172.17.0.1")
+    monkeypatch.setattr("walrusmq.runtime.sockets._default_gateway", lambda: "172.17.0.1")
     assert own(FakeNode(advertised_listener=Address("localhost", 9999)), "172.17.0.1") == ("localhost", 9999)
 
 

@@ -10,7 +10,6 @@ import pytest
 
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.handlers.describe_configs import describe_configs
-from walrusmq.broker.runtime.turns import Turns
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
@@ -21,6 +20,7 @@ from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsResourceResult,
     DescribeConfigsResult,
 )
+from walrusmq.runtime.time_slicer import Turns
 
 TOPIC, NODE = 2, 4
 TOPIC_SOURCE, START_SOURCE, DEFAULT_SOURCE = 1, 4, 5

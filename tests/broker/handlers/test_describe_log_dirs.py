@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsRequest,
     DescribeLogDirsResult,
 )
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 BATCH = batch_of(b"x" * 100, b"y")
 

@@ -12,9 +12,9 @@ from support.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIONS, describe_topic_partitions
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
-from walrusmq.broker.runtime import turns
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
+from walrusmq.runtime import time_slicer as turns
 
 Page = tuple[list[tuple[str, int, list[int]]], tuple[str, int] | None]
 

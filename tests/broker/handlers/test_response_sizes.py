@@ -15,7 +15,6 @@ from walrusmq.broker.gateway import context as gateway_context
 from walrusmq.broker.handlers import metadata, response_sizes
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, check_partition_total
-from walrusmq.broker.runtime import turns
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
@@ -34,6 +33,7 @@ from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
 )
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest
+from walrusmq.runtime import time_slicer as turns
 
 PARTITIONS = 50
 NOTE = "n" * 4000

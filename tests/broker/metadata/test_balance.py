@@ -15,7 +15,7 @@ from walrusmq.broker.metadata import balance
 from walrusmq.broker.metadata.balance import Balance, Move, evened
 from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.runtime.turns import at_once
+from walrusmq.runtime.time_slicer import at_once
 
 SETTINGS = settings(Path("unused"))
 

@@ -12,8 +12,8 @@ import pytest
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer, propose_each
-from walrusmq.broker.runtime.turns import Turns
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, TopicAlreadyExists
+from walrusmq.runtime.time_slicer import Turns
 
 
 def test_each_command_has_its_own_outcome() -> None:

@@ -11,7 +11,7 @@ from support.embedded import Wire, create_topic, running_node, until
 from support.embedded_clusters import put
 
 from walrusmq.broker.node import Node
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}
 

@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 
 
 async def epoch_end(node: Node, epoch: int) -> tuple[int, int]:

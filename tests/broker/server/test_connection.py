@@ -16,10 +16,10 @@ from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
 from support.reading import only_partition, read_all
 
-from walrusmq.broker.runtime import sockets
 from walrusmq.broker.server.response_writer import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
+from walrusmq.runtime import sockets
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 

@@ -17,7 +17,6 @@ from support.embedded import Wire, running_node, settings
 from support.waiting import until
 
 from walrusmq.broker.node import Node
-from walrusmq.broker.runtime.waits import Deferred
 from walrusmq.broker.server import handling
 from walrusmq.broker.server.handling import Route
 from walrusmq.consensus.transport.framing import request_frame
@@ -27,6 +26,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest, ApiVersi
 from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, InternalApi
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.waits import Deferred
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 ASKED = DescribeClusterRequest()

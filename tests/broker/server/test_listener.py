@@ -16,13 +16,13 @@ from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node as node_module
-from walrusmq.broker.runtime import sockets
 from walrusmq.broker.server import listener
 from walrusmq.broker.server.request_memory import ELEMENTS_PER_LOT, BufferPool
 from walrusmq.broker.server.response_writer import ResponseWriter
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime import sockets
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.server.refusals import LogBudget
+from walrusmq.runtime.log_budget import LogBudget
 
 
 def test_lines_beyond_the_limit_are_suppressed_and_counted() -> None:

@@ -19,7 +19,6 @@ from support.hellos import (
     nonce,
 )
 
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.errors import (
     HelloRefused,
     IdTaken,
@@ -40,6 +39,7 @@ from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import HELLO_KEY, HELLO_PROOF_KEY, Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofResponse
+from walrusmq.runtime.address import Address
 
 
 def refused(asks: object, answers: AcceptorHello) -> HelloRefused:

@@ -17,7 +17,6 @@ from support.raw_peers import Manner, RawAcceptor
 from support.transports import QUICK, Node, are_linked, cluster, stop_all
 from support.waiting import until
 
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.errors import (
     ConnectionLost,
@@ -30,6 +29,7 @@ from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
+from walrusmq.runtime.address import Address
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 PATIENCE_MS = 10_000

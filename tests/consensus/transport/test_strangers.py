@@ -12,7 +12,6 @@ from support.hellos import OTHER_CLUSTER, SECRET, identity
 from support.transports import Node, acquaint, are_linked, cluster, stop_all
 from support.waiting import until
 
-from walrusmq.consensus.transport.address import Address
 from walrusmq.consensus.transport.errors import (
     OtherCluster,
     PeerUnreachable,
@@ -22,6 +21,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
+from walrusmq.runtime.address import Address
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 PATIENCE_MS = 10_000

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.segment_stores import TOPIC_ID
 
-from walrusmq.segments.files import OsFiles
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (
     MARKER_FILE,
     TrustedPoint,

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.segment_stores import TOPIC_ID
 
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.files import OsFiles
 from walrusmq.segments.log.partition_folder import (
     INDEX,
     LOG,

@@ -10,8 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.crash_disk import CrashDisk, PowerIsOff
 
-from walrusmq.segments.files import Buffer, OsFiles
-from walrusmq.segments.log.small_files import read_exactly, read_whole, unwrap, wrap, write_exactly, write_whole
+from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.segments.log.small_files import unwrap, wrap
 
 KIND = b"test"
 

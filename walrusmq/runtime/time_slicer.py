@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
-from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.runtime.clock import perf_counter
 
 logger = logging.getLogger("walrusmq.turns")
 

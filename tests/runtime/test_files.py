@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-import walrusmq.segments.files
-from walrusmq.segments.files import OsFiles
+import walrusmq.runtime.files
+from walrusmq.runtime.files import OsFiles
 
 files = OsFiles()
 
@@ -89,7 +89,7 @@ def test_on_macos_files_and_folders_are_synced_past_the_drives_cache(tmp_path, m
         macos.setattr("sys.platform", "darwin")
         macos.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
         macos.setattr(fcntl, "fcntl", lambda fd, command: commands.append(command))
-        on_macos = runpy.run_path(walrusmq.segments.files.__file__)["OsFiles"]()
+        on_macos = runpy.run_path(walrusmq.runtime.files.__file__)["OsFiles"]()
     fd = on_macos.open(str(tmp_path / "a"), create=True)
     on_macos.fdatasync(fd)
     on_macos.close(fd)

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from support.embedded import Wire, running_node, until
 
-from walrusmq.broker.runtime.sockets import UNPACED, farthest, is_loopback, is_wildcard, reachable, send_unpaced
+from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.sockets import UNPACED, farthest, is_wildcard, reachable, send_unpaced
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "::0", "0:0:0:0:0:0:0:0", ""])

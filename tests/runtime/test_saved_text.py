@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from walrusmq.saved_text import MAX_FILE_BYTES, LineSplitter, UnreadableText, decode, read_text
+from walrusmq.runtime.saved_text import MAX_FILE_BYTES, LineSplitter, UnreadableText, decode, read_text
 
 ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
 

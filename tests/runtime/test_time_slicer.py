@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from walrusmq.broker.runtime import turns
-from walrusmq.broker.runtime.turns import Turns
+from walrusmq.runtime import time_slicer as turns
+from walrusmq.runtime.time_slicer import Turns
 
 
 @pytest.fixture(autouse=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.broker.runtime.shares import Shares
+from walrusmq.runtime.shares import Shares
 
 CAPACITY = 1000
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 from support.waiting import until
 
-from walrusmq.broker.runtime import waits
-from walrusmq.broker.runtime.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, LEAST_TO_CLEAR, Alarms, Deadlines
+from walrusmq.runtime import waits
+from walrusmq.runtime.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, LEAST_TO_CLEAR, Alarms, Deadlines
 
 
 def test_a_wait_expires_once_its_deadline_has_passed_and_not_before() -> None:

@@ -7,8 +7,8 @@ import heapq
 from collections.abc import Callable
 from typing import Any
 
-from walrusmq.broker.runtime.turns import TURN_S
-from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.time_slicer import TURN_S
 
 #: The resolution of deadlines. A wait may last this much longer than requested.
 DEADLINE_GRAIN_S = 0.1

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from walrusmq.broker.runtime import process
+from walrusmq.runtime import process
 
 
 def output_of(code: str) -> str:
@@ -21,7 +21,7 @@ def output_of(code: str) -> str:
 def test_the_file_limit_is_raised_to_the_hard_limit() -> None:
     code = """
 import resource
-from walrusmq.broker.runtime.process import raise_file_limit
+from walrusmq.runtime.process import raise_file_limit
 _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (min(200, hard), hard))
 raise_file_limit()
@@ -57,7 +57,7 @@ def test_large_freed_blocks_are_reused_without_new_page_faults() -> None:
     """It takes several blocks at once to show this: glibc reuses a single one by default."""
     code = """
 import resource
-from walrusmq.broker.runtime.process import keep_freed_memory
+from walrusmq.runtime.process import keep_freed_memory
 def faults():
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
     for _ in range(20):
@@ -73,8 +73,8 @@ print(faults())
 def test_full_collections_only_scan_old_objects_after_sustained_growth() -> None:
     code = """
 import gc, weakref
-from walrusmq.broker.runtime import process
-from walrusmq.broker.runtime.process import FULL_SCAN_GROWTH, collect_garbage_quickly
+from walrusmq.runtime import process
+from walrusmq.runtime.process import FULL_SCAN_GROWTH, collect_garbage_quickly
 class Circle:
     def __init__(self): self.me = self
 gc.collect()
@@ -108,7 +108,7 @@ def test_buffers_fit_the_memory_limit_of_a_container(
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_memory_is_returned_to_the_system_after_a_burst() -> None:
     code = """
-from walrusmq.broker.runtime.process import keep_freed_memory, return_freed_memory
+from walrusmq.runtime.process import keep_freed_memory, return_freed_memory
 def resident_kb():
     return int(open("/proc/self/status").read().split("VmRSS:")[1].split()[0])
 assert keep_freed_memory()

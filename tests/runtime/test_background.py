@@ -12,8 +12,9 @@ import pytest
 from support.segment_stores import in_loop
 from support.waiting import until
 
-from walrusmq.segments import background as background_module
-from walrusmq.segments.background import Background, FairThreads, Removals
+from walrusmq.runtime import background as background_module
+from walrusmq.runtime.background import Background, FairThreads
+from walrusmq.segments.removals import Removals
 
 GREEDY, ANOTHER = (1, 1), (1, 2)
 PATIENCE_S = 30

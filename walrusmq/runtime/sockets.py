@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from walrusmq.consensus.transport.listening import is_loopback as is_loopback
+from walrusmq.runtime.address import is_loopback as is_loopback
 
 HostPort = tuple[str, int]
 

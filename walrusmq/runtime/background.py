@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from threading import Event
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from walrusmq.segments.stopwatch import perf_counter
+from walrusmq.runtime.clock import perf_counter
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor

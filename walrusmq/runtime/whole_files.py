@@ -14,7 +14,7 @@ Buffer = bytes | bytearray | memoryview
 
 
 class Files(Protocol):
-    """The calls to the disk that the metadata log makes; ``walrusmq.segments.files`` describes them.
+    """The calls to the disk that the metadata log makes; ``walrusmq.runtime.files`` describes them.
 
     Paths are absolute strings, sizes and positions bytes. All calls may raise OSError.
     """

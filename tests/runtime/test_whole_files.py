@@ -8,7 +8,7 @@ import os
 import pytest
 from support.lossy_disk import LossyDisk, PowerLoss
 
-from walrusmq.consensus.durable_file import ASIDE_SUFFIX, read_file, remove_unfinished, write_all, write_durably
+from walrusmq.runtime.whole_files import UNFINISHED, read_file, remove_unfinished, write_durably, write_exactly
 
 PATH = "/metadata/thing"
 
@@ -46,7 +46,7 @@ def test_a_crash_at_any_call_leaves_the_old_content_or_the_new(seed: int) -> Non
 
 def test_leftovers_from_an_earlier_attempt_are_overwritten() -> None:
     disk = LossyDisk()
-    fd = disk.open(PATH + ASIDE_SUFFIX, create=True)
+    fd = disk.open(PATH + UNFINISHED, create=True)
     disk.pwrite(fd, b"much longer than what follows", 0)
     write_durably(disk, PATH, b"new")
     assert read_file(disk, PATH) == b"new"
@@ -55,7 +55,7 @@ def test_leftovers_from_an_earlier_attempt_are_overwritten() -> None:
 def test_startup_removes_unfinished_files() -> None:
     disk = LossyDisk()
     write_durably(disk, PATH, b"kept")
-    disk.open(PATH + ASIDE_SUFFIX, create=True)
+    disk.open(PATH + UNFINISHED, create=True)
     remove_unfinished(disk, "/metadata")
     assert disk.listdir("/metadata") == ["thing"]
 
@@ -76,7 +76,7 @@ def test_a_write_that_makes_no_progress_is_an_error() -> None:
 
     disk = StuckDisk()
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
-        write_all(disk, disk.open(PATH, create=True), b"x", 0)
+        write_exactly(disk, disk.open(PATH, create=True), b"x", 0)
 
 
 def test_short_writes_are_continued() -> None:

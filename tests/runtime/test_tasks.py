@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from walrusmq.broker.runtime.tasks import SharedWork
+from walrusmq.runtime.tasks import SharedWork
 
 
 class Work:
