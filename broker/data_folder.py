@@ -16,6 +16,7 @@ from pathlib import Path
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
+from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
 from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored
 from walrusmq.segments.stamps import STAMP_FILE
 
@@ -28,15 +29,13 @@ MAX_IDENTITY_BYTES = 1 << 16
 
 LOCK_NAME = "lock"
 IDENTITY_NAME = "node.json"
-#: The temporary file for the identity, before it is renamed.
-NEW_IDENTITY_NAME = IDENTITY_NAME + ".new"
 #: Folders that exist only after a node has run here.
 DATA_NAMES = ("metadata", "topics")
 #: The first release wrote none of these, and every later one does.
 LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
-HARMLESS_NAMES = frozenset({LOCK_NAME, NEW_IDENTITY_NAME, "lost+found"})
+HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, "lost+found"})
 
 
 class DataFolderError(Exception):
@@ -210,17 +209,9 @@ class DataFolder:
         path = str(self.path / IDENTITY_NAME)
         if not self._files.exists(path):
             return None
-        fd = self._files.open(path)
-        try:
-            content = self._files.pread(fd, MAX_IDENTITY_BYTES, 0)
-        finally:
-            self._files.close(fd)
-        return _parse_identity(content, path)
+        return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path)
 
     def _write_identity(self, identity: Identity) -> None:
-        """Write the identity atomically: to a temporary file, which is synced and renamed."""
-        path = str(self.path / IDENTITY_NAME)
-        aside = str(self.path / NEW_IDENTITY_NAME)
         stored: dict[str, object] = {
             "format_version": FORMAT_VERSION, "node_id": identity.node_id, "cluster_id": identity.cluster_id,
         }  # fmt: skip
@@ -228,18 +219,7 @@ class DataFolder:
             stored["has_joined"] = True
         if identity.has_zero_epochs:
             stored["has_zero_epochs"] = True
-        content = json.dumps(stored).encode()
-        fd = self._files.open(aside, create=True)
-        try:
-            self._files.ftruncate(fd, 0)
-            written = self._files.pwrite(fd, content + b"\n", 0)
-            if written <= len(content):
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            self._files.fdatasync(fd)
-        finally:
-            self._files.close(fd)
-        self._files.replace(aside, path)
-        self._files.sync_folder(str(self.path))
+        write_durably(self._files, str(self.path / IDENTITY_NAME), json.dumps(stored).encode() + b"\n")
         with contextlib.suppress(OSError):  # the parent may belong to somebody else
             self._files.sync_folder(str(self.path.parent))
 

@@ -6,6 +6,6 @@
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
   its ``facts`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
   nodes, ``held_segments`` and ``copied_files``. At startup, ``folder_use`` notices a restore by the ``stamps``.
-- Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` ``files`` and ``background`` threads.
-  The ``stopwatch`` times their work, and ``missing_codecs`` says what to install.
+- Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` files and threads.
+  Obsolete files go to ``removals``, and ``missing_codecs`` says what to install.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Protocol
 
 from walrusmq.runtime.background import Background
+from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.segments.commit import CommitThread, StoreCounters
 from walrusmq.segments.facts import OpenSegment, SealedSegment
@@ -21,14 +22,6 @@ from walrusmq.segments.removals import Removals
 
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""
-
-
-class Clock(Protocol):
-    """What a store needs of the node's clock."""
-
-    def now_ms(self) -> int: ...
-
-    def monotonic(self) -> float: ...
 
 
 class SlowWriting(Protocol):

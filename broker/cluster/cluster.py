@@ -19,7 +19,7 @@ from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.life import Life
-from walrusmq.runtime.sockets import naming_setting
+from walrusmq.runtime.sockets import bound_socket, naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.answers import Answer
@@ -153,15 +153,10 @@ class Cluster:
             raise SecretNeeded(
                 f"internal.listen {listen} can be reached from outside: set cluster.secret, the same on all nodes"
             )
-        family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
-        # TCP must be named: asyncio sets TCP_NODELAY only on such sockets, and accepted ones inherit it
-        door = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+        with naming_setting("internal.listen", listen):
+            door = bound_socket(*listen)
         try:
-            door.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            with naming_setting("internal.listen", listen):
-                door.bind((listen.host, listen.port))
             door.listen(BACKLOG)
-            door.setblocking(False)
         except BaseException:
             door.close()
             raise

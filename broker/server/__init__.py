@@ -3,5 +3,5 @@
 - ``listener`` accepts clients. A ``connection`` reads frames, within the limits of ``request_memory``.
 - ``dispatcher`` decodes a request and calls its handler, by the rules in ``handling``.
 - ``response_writer`` keeps a connection's responses in order, and writes them to its socket.
-- ``refusals`` logs refused clients, and ``tracing`` times requests. ``http`` is a small HTTP server.
+- ``refusals`` describes refused clients, and ``tracing`` times requests. ``http`` is a small HTTP server.
 """

@@ -22,7 +22,7 @@ from walrusmq.broker.server.request_memory import (
     enlarged,
 )
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.address import address_text, is_loopback
 from walrusmq.runtime.sockets import has_hung_up, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
@@ -161,7 +161,7 @@ class Connection(asyncio.BufferedProtocol):
         local = transport.get_extra_info("sockname") or ("127.0.0.1", 0)
         self.peer_host = peer[0]
         self.sender = sender_id(*peer[:2])
-        self.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
+        self.peer = address_text(peer[0], peer[1])
         self.local_host, self.local_port = local[0], local[1]
         if is_loopback(self.peer_host):
             send_unpaced(transport.get_extra_info("socket"))

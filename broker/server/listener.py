@@ -26,6 +26,8 @@ logger = logging.getLogger("walrusmq.listener")
 SHORT_MEMORY_PATIENCE_S = 5.0
 #: How many turns of the event loop an aborted connection may take to close: it takes one or two.
 ABORT_TURNS = 10
+#: The buffer size for each client's socket, if the kernel allows it. Large batches then cause fewer wake-ups.
+SOCKET_BUFFER_BYTES = 1 << 22
 #: How many connections the kernel queues before they are accepted.
 ACCEPT_BACKLOG = 1024
 #: How many connections are accepted in one turn of the event loop. Each takes a file, even one beyond the limit.
@@ -96,7 +98,7 @@ class Listener:
 
     def bind(self, host: str, port: int) -> tuple[str, int]:
         """Bind to the address, and return it with its real port. Raises OSError."""
-        self._socket = bound_socket(host, port)
+        self._socket = bound_socket(host, port, buffer_bytes=SOCKET_BUFFER_BYTES)
         address = self._socket.getsockname()
         return address[0], address[1]
 

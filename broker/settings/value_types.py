@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import sys
 from enum import IntEnum
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from walrusmq.protocol.records.compression import Codec, CodecMissing
+from walrusmq.runtime.address import Address
 
 MAX_INT16 = 2**15 - 1
 MAX_INT32 = 2**31 - 1
@@ -261,16 +262,6 @@ class SecretText:
 
     def render(self, value: object) -> str:
         return HIDDEN
-
-
-class Address(NamedTuple):
-    """A host name or IP address, and a TCP port. IPv6 addresses have no brackets here."""
-
-    host: str
-    port: int
-
-    def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class AddressText:

@@ -18,13 +18,14 @@ from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.hello import HelloError
 from walrusmq.runtime.address import is_loopback
-from walrusmq.runtime.sockets import close_soon, has_closed
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.sockets import bound_socket, close_soon, has_closed
 
 logger = logging.getLogger("walrusmq.transport")
 
 ACCEPT_BACKLOG = 256
 #: Refused connections are logged at most this often, so that a flood doesn't fill the log.
-REFUSAL_LOG_MS = 1_000
+REFUSAL_LINES_PER_S = 1
 #: Aborted connections are gone after one or two turns of the event loop. We wait this many.
 ABORT_TURNS = 10
 
@@ -58,8 +59,7 @@ class Acceptor:
         self._unproven: dict[AcceptedConnection, None] = {}
         self._by_peer: dict[int, dict[Purpose, AcceptedConnection]] = {}
         self._joining: set[AcceptedConnection] = set()
-        self._refusals_since_log = 0
-        self._logged_ms = float("-inf")
+        self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
 
     async def start(self, host: str, port: int, listening: socket.socket | None = None) -> tuple[str, int]:
         """Listen, or use a socket that already does. Returns the address with the real port.
@@ -71,7 +71,7 @@ class Acceptor:
                 f"other machines can reach internal.listen ({host}), and there is no cluster.secret:"
                 " set the same one on all nodes, or listen on 127.0.0.1"
             )
-        listening = listening or _bind(host, port)
+        listening = listening or bound_socket(host, port)
         address = listening.getsockname()
         loop = asyncio.get_running_loop()
         try:
@@ -146,17 +146,9 @@ class Acceptor:
         self._counters.connections_refused[reason] += 1
         if reason == HelloError.NOT_JOINED.name.lower():
             return
-        self._refusals_since_log += 1
-        if self.now_ms() - self._logged_ms < REFUSAL_LOG_MS:
-            return
-        logger.warning(
-            "closed connections to internal.listen (%d), the last from %s: %s",
-            self._refusals_since_log,
-            connection.peer_address,
-            why,
-        )
-        self._refusals_since_log = 0
-        self._logged_ms = self.now_ms()
+        more = self._refusal_lines.take(self.now_ms() / 1000)
+        if more is not None:
+            logger.warning("closed a connection to internal.listen from %s: %s%s", connection.peer_address, why, more)
 
     def _admit(self, connection: AcceptedConnection, peer: Peer) -> None:
         """Accept the peer. An older connection of the same node and purpose is closed. Raises HelloRefused."""
@@ -200,17 +192,3 @@ class Acceptor:
         if not connection.is_closing:
             self.refused(connection, reason, why)
             connection.abort()
-
-
-def _bind(host: str, port: int) -> socket.socket:
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # Name the protocol, because asyncio only sets TCP_NODELAY on sockets with one. Accepted sockets inherit it.
-    listening = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    try:
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.bind((host, port))
-        listening.setblocking(False)
-    except BaseException:
-        listening.close()
-        raise
-    return listening

@@ -12,6 +12,7 @@ from typing import cast
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framing import FrameReader
 from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.runtime.address import address_text
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -56,7 +57,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._transport = transport
         self.is_connected = True
         host, port, *_ = transport.get_extra_info("peername") or ("?", 0)
-        self.peer_address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        self.peer_address = address_text(host, port)
         _keep_alive(transport.get_extra_info("socket"))
 
     def connection_lost(self, error: Exception | None) -> None:

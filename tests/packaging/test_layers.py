@@ -19,13 +19,14 @@ from walrusmq.protocol.messages.__init__ import API_BY_KEY
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")
 MAY_IMPORT = {
-    "cli": {"broker", "client", "protocol"},
-    "client": {"protocol"},
-    "broker": {"consensus", "segments", "metrics", "client", "protocol"},
-    "consensus": {"protocol"},
-    "segments": {"protocol"},
-    "metrics": set(),
+    "cli": {"broker", "client", "protocol", "runtime"},
+    "client": {"protocol", "runtime"},
+    "broker": {"consensus", "segments", "metrics", "client", "protocol", "runtime"},
+    "consensus": {"protocol", "runtime"},
+    "segments": {"protocol", "runtime"},
+    "metrics": {"runtime"},
     "protocol": set(),
+    "runtime": set(),
 }
 """What the table in CONTRIBUTING.md says."""
 MODULES = {
@@ -36,6 +37,7 @@ MODULES = {
     "segments": "facts",
     "metrics": "catalogue",
     "protocol": "error_codes",
+    "runtime": "shares",
 }
 """One module from each folder."""
 KNOWN_CIRCLES = [
@@ -46,8 +48,12 @@ KNOWN_CIRCLES = [
     ("consensus.transport.accepted_connection", "consensus.transport.acceptor"),
 ]
 """Imports for annotations that still close a circle. Add none."""
-PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client"}
-PACKAGES = sorted(path.parent for folder in ("broker", "segments") for path in (ROOT / folder).rglob("__init__.py"))
+PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client", "runtime": "walrusmq/runtime"}
+PACKAGES = sorted(
+    path.parent
+    for folder in ("broker", "segments", "walrusmq/runtime")
+    for path in (ROOT / folder).rglob("__init__.py")
+)
 
 
 @pytest.fixture

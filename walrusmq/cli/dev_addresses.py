@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import json
-import os
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import NODE_FACTS
+from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.saved_text import read_text
+from walrusmq.runtime.sockets import bound_socket
+from walrusmq.runtime.whole_files import write_whole
 
 ADDRESSES_NAME = "addresses.json"
 FIRST_PORT = 9092
@@ -56,9 +57,7 @@ class DevAddresses:
         self._write()
 
     def _write(self) -> None:
-        aside = self._folder / f"{ADDRESSES_NAME}.new"
-        aside.write_text(json.dumps(self._by_id, indent=1) + "\n")
-        os.replace(aside, self._folder / ADDRESSES_NAME)
+        write_whole(OsFiles(), str(self._folder / ADDRESSES_NAME), json.dumps(self._by_id, indent=1).encode() + b"\n")
 
 
 def _checked(addresses: dict[str, str] | None) -> dict[str, str] | None:
@@ -77,10 +76,8 @@ def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, 
 
 
 def _is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError:
-            return False
-        return True
+    try:
+        bound_socket(LOOPBACK, port).close()
+    except OSError:
+        return False
+    return True

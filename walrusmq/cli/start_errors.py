@@ -8,7 +8,7 @@ import socket
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import by_holder
+from walrusmq.runtime.sockets import bound_socket, by_holder
 
 LISTENERS = ("listen", "http.listen", "internal.listen", "gateway.listen")
 
@@ -34,18 +34,11 @@ def _explain_address(settings: Settings) -> str | None:
         if address.port:
             named[address.port] = name
         try:
-            _try_address(address)
+            bound_socket(*address).close()
         except OSError as error:
             advice = f"choose another with {SETTINGS[name].flag} (port 0 takes a free one)"
             return f"can't listen on {address} (setting {name}): {_reason(error, address)}; {advice}"
     return None
-
-
-def _try_address(address: Address) -> None:
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind(tuple(address))
 
 
 def _reason(error: OSError, address: Address) -> str:

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from walrusmq.runtime.address import address_text
+
 DEFAULT_PORT = 9092
 THIS_MACHINE = "127.0.0.1"
 PORTS = range(1, 1 << 16)
@@ -32,11 +34,6 @@ class Address(NamedTuple):
 
     def __str__(self) -> str:
         return (f"{self.scheme}://" if self.scheme else "") + address_text(self.host, self.port)
-
-
-def address_text(host: str, port: int) -> str:
-    """``host:port``, with brackets around an IPv6 address."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_addresses(servers: str | Iterable[str]) -> list[Address]:

@@ -1,11 +1,14 @@
-"""The address of a node's ``internal.listen``."""
+"""A host and a port, and who can reach them."""
 
 from __future__ import annotations
 
+import ipaddress
 from typing import NamedTuple
 
 #: The longest DNS name (RFC 1035).
 MAX_HOST_LENGTH = 255
+
+HostPort = tuple[str, int]
 
 
 class Address(NamedTuple):
@@ -15,9 +18,23 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return address_text(self.host, self.port)
 
     @property
     def is_possible(self) -> bool:
         """Whether the address is valid."""
         return 0 < len(self.host) <= MAX_HOST_LENGTH and self.port > 0
+
+
+def address_text(host: str, port: int) -> str:
+    """``host:port``, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can connect to the host. Names aren't resolved: only ``localhost`` counts."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host.lower() in ("localhost", "localhost.")
+    return (getattr(address, "ipv4_mapped", None) or address).is_loopback

@@ -1,12 +1,18 @@
-"""The two clocks of a node. A Node is given one, so that a test can move time."""
+"""The clocks of a node, which is given them so that a test can move time, and real time, which no test can stop."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
 CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
+
+perf_counter: Callable[[], float] = (
+    partial(time.clock_gettime, time.CLOCK_MONOTONIC) if hasattr(time, "clock_gettime") else time.perf_counter
+)
+"""Like ``time.perf_counter``, which freezegun replaces in every module, also for a node in a test's process."""
 
 
 class Clock(Protocol):
@@ -28,4 +34,4 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
     #: Prefer a clock that keeps running while the machine is suspended, because a lease must expire meanwhile.
-    monotonic = staticmethod(partial(time.clock_gettime, CLOCK) if CLOCK is not None else time.monotonic)
+    monotonic = staticmethod(partial(time.clock_gettime, CLOCK) if CLOCK is not None else perf_counter)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import errno
 import ipaddress
@@ -12,18 +13,16 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from walrusmq.runtime.address import is_loopback as is_loopback
+from walrusmq.runtime.address import HostPort, is_loopback
 
-HostPort = tuple[str, int]
-
+ACCEPT_TURNS = 5
+"""The turns of the event loop after which an accepted socket is a connection. It takes two or three."""
 UNPACED = b"reno"
 """A congestion control algorithm that doesn't pace. Every Linux allows it without privileges."""
 ESTABLISHED = 1
 """Linux's number for a connection that both ends hold open, the first byte of its TCP_INFO."""
 LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
-#: The buffer size for each socket, if the kernel allows it. Large batches then cause fewer wake-ups.
-SOCKET_BUFFER_BYTES = 1 << 22
 #: We trust only recent Linux to wake a reader whose low-water mark is above what the peer may send.
 HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall("[0-9]+", os.uname().release)] >= [5, 15]
 
@@ -130,16 +129,16 @@ def reachable(listen: HostPort, towards: HostPort | None) -> HostPort:
     return listen
 
 
-def bound_socket(host: str, port: int) -> socket.socket:
-    """A socket bound to the address, with large buffers if the kernel allows them. Raises OSError."""
+def bound_socket(host: str, port: int, *, buffer_bytes: int = 0) -> socket.socket:
+    """A socket bound to the address, with buffers of this size if the kernel allows them. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     # The protocol must be given: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
     server_socket = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if _kernel_allows(SOCKET_BUFFER_BYTES):
-            server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, SOCKET_BUFFER_BYTES)
-            server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SOCKET_BUFFER_BYTES)
+        if buffer_bytes and _kernel_allows(buffer_bytes):
+            server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
+            server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
         server_socket.bind((host, port))
         server_socket.setblocking(False)
     except BaseException:
@@ -163,3 +162,28 @@ def has_hung_up(connection: socket.socket) -> bool:
     if not hasattr(socket, "TCP_INFO"):
         return False
     return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] != ESTABLISHED
+
+
+def close_soon(server: asyncio.Server) -> None:
+    """Stop accepting at once, and close the address a few turns later. You can call this again.
+
+    An accepted socket becomes a connection in a separate task. That task fails if the server is closed by then
+    (``Server._attach``). The socket would stay open, and the client would wait forever.
+    """
+    loop = server.get_loop()
+    for listening in server.sockets:
+        loop.remove_reader(listening.fileno())
+    _close_after(server, ACCEPT_TURNS)
+
+
+async def has_closed() -> None:
+    """Wait until a server from ``close_soon`` is closed, and all accepted sockets are connections."""
+    for _ in range(ACCEPT_TURNS + 1):
+        await asyncio.sleep(0)
+
+
+def _close_after(server: asyncio.Server, turns: int) -> None:
+    if turns == 0:
+        server.close()
+    else:
+        server.get_loop().call_soon(_close_after, server, turns - 1)

@@ -1,40 +1,22 @@
-"""Writes files atomically: under another name, synced, renamed, and the folder synced."""
+"""Reads and writes that don't stop short, and atomic writes: under another name, synced, and then renamed."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
 import os
-from typing import Protocol
+import sys
 
-ASIDE_SUFFIX = ".new"
+from walrusmq.runtime.files import Buffer, Files
+
+UNFINISHED = ".new"
 """The suffix of unfinished files. The next start removes those that a crash left behind."""
 
-Buffer = bytes | bytearray | memoryview
+MAX_SMALL_FILE_BYTES = 1 << 30
+"""More than any file of a segment can need: a longer one isn't ours."""
 
 
-class Files(Protocol):
-    """The calls to the disk that the metadata log makes; ``walrusmq.runtime.files`` describes them.
-
-    Paths are absolute strings, sizes and positions bytes. All calls may raise OSError.
-    """
-
-    def open(self, path: str, /, *, create: bool = False) -> int: ...
-    def close(self, fd: int, /) -> None: ...
-    def pread(self, fd: int, size: int, position: int, /) -> bytes: ...
-    def pwrite(self, fd: int, data: Buffer, position: int, /) -> int: ...
-    def fdatasync(self, fd: int, /) -> None: ...
-    def ftruncate(self, fd: int, size: int, /) -> None: ...
-    def size(self, fd: int, /) -> int: ...
-    def replace(self, source: str, target: str, /) -> None: ...
-    def unlink(self, path: str, /) -> None: ...
-    def mkdir(self, path: str, /) -> None: ...
-    def listdir(self, path: str, /) -> list[str]: ...
-    def exists(self, path: str, /) -> bool: ...
-    def sync_folder(self, path: str, /) -> None: ...
-
-
-def write_all(files: Files, fd: int, data: Buffer, position: int) -> None:
+def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:
     """Write everything. Raises OSError, possibly after writing a part."""
     view = memoryview(data)
     while view:
@@ -45,27 +27,47 @@ def write_all(files: Files, fd: int, data: Buffer, position: int) -> None:
         position += written
 
 
-def read_all(files: Files, fd: int) -> bytes:
-    """The whole content of an open file."""
-    pieces: list[bytes] = []
-    position = 0
-    size = files.size(fd)
-    while position < size:
-        piece = files.pread(fd, size - position, position)
-        if not piece:
+def read_exactly(files: Files, fd: int, size: int, position: int) -> bytes:
+    """`size` bytes from `position` on; fewer only where the file ends. A pread may stop short of 2 GiB."""
+    data = files.pread(fd, size, position)
+    if len(data) == size or not data:
+        return data
+    parts = [data]
+    got = len(data)
+    while got < size:
+        data = files.pread(fd, size - got, position + got)
+        if not data:
             break
-        pieces.append(piece)
-        position += len(piece)
-    return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        parts.append(data)
+        got += len(data)
+    return b"".join(parts)
 
 
-def read_file(files: Files, path: str) -> bytes:
-    """The whole content of a file. Raises FileNotFoundError."""
+def read_file(files: Files, path: str, max_bytes: int = sys.maxsize) -> bytes:
+    """The content of a file. Raises FileNotFoundError."""
     fd = files.open(path)
     try:
-        return read_all(files, fd)
+        return read_exactly(files, fd, min(files.size(fd), max_bytes), 0)
     finally:
         files.close(fd)
+
+
+def read_whole(files: Files, path: str) -> bytes | None:
+    """The content of a small file; None if there is none. Raises OSError if it can't be read."""
+    try:
+        return read_file(files, path, MAX_SMALL_FILE_BYTES)
+    except FileNotFoundError:
+        return None
+
+
+def write_whole(files: Files, path: str, data: Buffer) -> None:
+    """Create or replace a file atomically. Until its folder is synced, a power loss may bring the old content back."""
+    files.close(_replace(files, path, data, folders_to_sync=()))
+
+
+def write_durably(files: Files, path: str, data: Buffer) -> None:
+    """Like `create_durably`, but close the file."""
+    files.close(create_durably(files, path, data))
 
 
 def create_durably(files: Files, path: str, data: Buffer) -> int:
@@ -73,14 +75,19 @@ def create_durably(files: Files, path: str, data: Buffer) -> int:
 
     When it returns, content and name are on stable storage. When it raises, either content may be found there.
     """
-    aside = path + ASIDE_SUFFIX
+    return _replace(files, path, data, folders_to_sync=(os.path.dirname(path),))
+
+
+def _replace(files: Files, path: str, data: Buffer, folders_to_sync: tuple[str, ...]) -> int:
+    aside = path + UNFINISHED
     fd = files.open(aside, create=True)
     try:
         files.ftruncate(fd, 0)
-        write_all(files, fd, data, 0)
+        write_exactly(files, fd, data, 0)
         files.fdatasync(fd)
         files.replace(aside, path)
-        files.sync_folder(os.path.dirname(path))
+        for folder in folders_to_sync:
+            files.sync_folder(folder)
     except BaseException:
         files.close(fd)
         with contextlib.suppress(OSError):  # on a full disk, others need the space
@@ -89,13 +96,8 @@ def create_durably(files: Files, path: str, data: Buffer) -> int:
     return fd
 
 
-def write_durably(files: Files, path: str, data: Buffer) -> None:
-    """Like create_durably, but close the file."""
-    files.close(create_durably(files, path, data))
-
-
 def remove_unfinished(files: Files, folder: str) -> None:
     """Remove unfinished files that a crash left behind."""
     for name in files.listdir(folder):
-        if name.endswith(ASIDE_SUFFIX):
+        if name.endswith(UNFINISHED):
             files.unlink(os.path.join(folder, name))

@@ -5,9 +5,8 @@ from __future__ import annotations
 import ctypes
 import time
 from datetime import timedelta
-from functools import partial
 
-from walrusmq.runtime.clock import CLOCK, SystemClock
+from walrusmq.runtime.clock import SystemClock
 
 _Timespec = ctypes.c_long * 2
 _clock_gettime = ctypes.PyDLL(None).clock_gettime
@@ -26,8 +25,6 @@ class Clock(SystemClock):
 
     Advancing it ages records, for example for retention. Timeouts and sessions still use real time.
     """
-
-    monotonic = staticmethod(partial(time.clock_gettime, time.CLOCK_MONOTONIC if CLOCK is None else CLOCK))
 
     def __init__(self) -> None:
         self._ahead_ms = 0

@@ -19,7 +19,6 @@ from support.reading import only_partition, read_all
 from walrusmq.broker.server.response_writer import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
-from walrusmq.runtime import sockets
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 
@@ -123,7 +122,7 @@ def test_a_large_frame_and_a_small_one_after_it_arrive_with_any_socket_buffer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, socket_bytes: int, value_bytes: int
 ) -> None:
     """The low-water mark must never wait for more than the client will send, or may send."""
-    monkeypatch.setattr(sockets, "SOCKET_BUFFER_BYTES", socket_bytes)
+    monkeypatch.setattr("walrusmq.broker.server.listener.SOCKET_BUFFER_BYTES", socket_bytes)
 
     async def scenario() -> None:
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:

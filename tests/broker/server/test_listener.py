@@ -22,7 +22,6 @@ from walrusmq.broker.server.response_writer import ResponseWriter
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
-from walrusmq.runtime import sockets
 
 HELLO = ApiVersionsRequest(client_software_name="test", client_software_version="1")
 
@@ -266,7 +265,7 @@ def test_long_requests_from_one_address_cannot_fill_the_memory(
 def test_the_oldest_unread_responses_are_dropped_at_the_memory_limit(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, check_s: float, burst_bytes: int
 ) -> None:
-    monkeypatch.setattr(sockets, "SOCKET_BUFFER_BYTES", 1 << 14)
+    monkeypatch.setattr("walrusmq.broker.server.listener.SOCKET_BUFFER_BYTES", 1 << 14)
     monkeypatch.setattr(listener, "IDLE_CHECK_S", check_s)
     monkeypatch.setattr(listener, "UNREAD_BURST_BYTES", burst_bytes)
     limit = 1 << 18

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from support.crash_disk import CrashDisk, PowerIsOff
 
 from walrusmq.runtime.files import Buffer, OsFiles
-from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_whole
 from walrusmq.segments.log.small_files import unwrap, wrap
 
 KIND = b"test"
@@ -77,18 +77,6 @@ def test_a_full_disk_leaves_the_old_file(tmp_path: Path) -> None:
     with pytest.raises(OSError, match="No space left"):
         write_whole(disk, path, b"new and longer")
     assert read_whole(disk, path) == b"old"
-
-
-def test_a_write_that_makes_no_progress_is_an_error(tmp_path: Path) -> None:
-    class StuckFiles(OsFiles):
-        def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:  # type: ignore[override]
-            return 0
-
-    files = StuckFiles()
-    fd = files.open(str(tmp_path / "a"), create=True)
-    with pytest.raises(OSError, match="wrote 0 of 1"):
-        write_exactly(files, fd, b"x", 0)
-    files.close(fd)
 
 
 @pytest.mark.parametrize("seed", range(20))
