@@ -61,7 +61,7 @@ from walrusmq.runtime.life import Life
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import naming_setting
 from walrusmq.runtime.tasks import SharedWork, Tasks
-from walrusmq.runtime.time_slicer import Steps, Turns
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.segments.store import SegmentStore
 
@@ -115,8 +115,8 @@ class Node:
         self.image = ClusterImage()
         self.life = Life()
         self.transport_counters = TransportCounters()
-        self.turns = Turns()
-        self.proposer = Proposer(self.image, self.turns, lambda: self.cluster.others_have_applied())
+        self.slicer = TimeSlicer()
+        self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
         self.listen_address: tuple[str, int] = ("", 0)
         self.http_address: tuple[str, int] = ("", 0)
         #: Both are None without the setting ``gateway.listen``.
@@ -146,7 +146,7 @@ class Node:
             proposer=self.proposer,
             life=self.life,
             counters=self.transport_counters,
-            holdings=lambda: holdings(self.image, self.led, self.turns),
+            holdings=lambda: holdings(self.image, self.led, self.slicer),
             withdraw=self._withdraw,
             expelled=self._expelled,
             live_until=self.leases.lasts_until,
@@ -159,10 +159,10 @@ class Node:
         self.hand_overs = HandOvers(self.cluster.ask, earlier)
         self.store.appends.look_for_earlier = earlier.look_for
         self.led = LedPartitions(
-            self.me, self.image, self.settings, self.store, self.rollovers, self.turns, self.hand_overs
+            self.me, self.image, self.settings, self.store, self.rollovers, self.slicer, self.hand_overs
         )
         self.remote_reads = self.store.shared.elsewhere = RemoteReads(self.cluster.ask)
-        self._colocation = Colocation(self.me, self.settings, self.image, self.turns, lambda: self._copies)
+        self._colocation = Colocation(self.me, self.settings, self.image, self.slicer, lambda: self._copies)
         requested_rollovers = RequestedRollovers(
             self.me, self.image, self.proposer, self.led, self.rollovers, self._colocation, self.cluster.ask
         )
@@ -181,20 +181,20 @@ class Node:
             led=self.led,
             appends=self.store.appends,
             deadlines=self.deadlines,
-            turns=self.turns,
+            slicer=self.slicer,
             shared_work=self.shared_work,
             cluster=self.cluster,
             requested_rollovers=requested_rollovers,
             groups=lambda: self._coordinator or self._start_coordinator(),
         )
         self._dispatcher = Dispatcher(
-            HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.turns, new_route
+            HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.slicer, new_route
         )
-        self.retention = Retention(self.clock, self.proposer, self.led, self.rollovers, self.metrics, self.turns)
+        self.retention = Retention(self.clock, self.proposer, self.led, self.rollovers, self.metrics, self.slicer)
         self._monitor = Monitor(
             self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers, self.retention
         )
-        self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.turns)
+        self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.slicer)
         self.cleaner = Cleaner(self.settings, self.clock, self.image, self.proposer, self.store, self.led, self.metrics)
         self.listener = Listener(
             CLIENT_LISTENER,
@@ -348,7 +348,7 @@ class Node:
             from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
 
             await move_active_partitions(
-                self.led, self.rollovers, self._colocation, self.store, self.turns, self.clock.now_ms()
+                self.led, self.rollovers, self._colocation, self.store, self.slicer, self.clock.now_ms()
             )
         self.life.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
@@ -437,7 +437,7 @@ class Node:
         from walrusmq.broker.partitions.peer_requests import PeerRequests
         from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
 
-        decommission = Decommission(self.me, self.image, self.led, self.rollovers, self._copies, self.turns)
+        decommission = Decommission(self.me, self.image, self.led, self.rollovers, self._copies, self.slicer)
         self._decommission = decommission
         peer_requests = PeerRequests(
             self.image,
@@ -461,7 +461,7 @@ class Node:
             proposer=self.proposer,
             led=self.led,
             deadlines=self.deadlines,
-            turns=self.turns,
+            slicer=self.slicer,
             settings=self.settings,
             clock=self.clock,
         )
@@ -499,7 +499,7 @@ class Node:
             config=RaftConfig(node_id=self.me.node_id, founders=founders),
             peers=self.cluster,
             on_failure=self.life.fail,
-            on_turn=self.cluster.on_turn,
+            on_change=self.cluster.on_change,
             monotonic=self.clock.monotonic,
         )
         self._opened.push_async_callback(self._stop_log)

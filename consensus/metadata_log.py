@@ -79,14 +79,14 @@ class MetadataLog:
         config: RaftConfig | None = None,
         peers: Peers | None = None,
         on_failure: Callable[[BaseException], None] | None = None,
-        on_turn: Callable[[float], None] | None = None,
+        on_change: Callable[[float], None] | None = None,
         monotonic: Callable[[], float] = time.monotonic,
         snapshot_every_entries: int = SNAPSHOT_EVERY_ENTRIES,
         log_file_bytes: int = LOG_FILE_BYTES,
     ) -> None:
         """``on_failure`` is called once if the state machine can't follow the log any more: the node must stop.
 
-        ``on_turn`` is called with the time whenever the group's state changes: members, leader, rounds.
+        ``on_change`` is called with the time whenever the group's state changes: members, leader, rounds.
         """
         self.failure: BaseException | None = None
         """The error that keeps the state machine from following the log."""
@@ -99,7 +99,7 @@ class MetadataLog:
         first_term = FIRST_TERM if self._config.founders.members else 0
         self._storage = GroupStorage(folder, files, first_term=first_term, log_file_bytes=log_file_bytes)
         self._on_failure = on_failure
-        self._on_turn = on_turn
+        self._on_change = on_change
         self._monotonic = monotonic
         self._snapshot_every_entries = snapshot_every_entries
         self._proposals = Proposals()
@@ -355,8 +355,8 @@ class MetadataLog:
             self._persist(now_s)
             if self.core.leader not in (NOBODY, self.core.node_id):
                 self._has_successor.set()
-            if self._on_turn is not None:
-                self._on_turn(now_s)
+            if self._on_change is not None:
+                self._on_change(now_s)
         except Exception as error:
             self._fail(error)
 

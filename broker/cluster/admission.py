@@ -175,7 +175,7 @@ class Admission:
             ],
         )
 
-    def on_turn(self, now_s: float) -> None:
+    def on_change(self, now_s: float) -> None:
         """Start the next voter change, if one is needed."""
         core = self._proposer.log.core
         if self._is_changing or now_s < self._next_look_s or core.configuration_index > core.commit:

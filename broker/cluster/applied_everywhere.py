@@ -31,7 +31,7 @@ class AppliedHere:
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._numbers = count()
 
-    def on_turn(self, applied_index: int) -> None:
+    def on_change(self, applied_index: int) -> None:
         """Called when the metadata log advances."""
         self._applied_index = applied_index
         while self._waiting and self._waiting[0][0] <= applied_index:

@@ -241,10 +241,10 @@ class Cluster:
         """Remove a node permanently, and wait until it is gone."""
         return await (await self._ensure_multi_node()).removal.remove_node(node_id)
 
-    def on_turn(self, now_s: float) -> None:
+    def on_change(self, now_s: float) -> None:
         """Called when the metadata log advances."""
         if self._multi_node is not None:
-            self._multi_node.on_turn(now_s)
+            self._multi_node.on_change(now_s)
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""

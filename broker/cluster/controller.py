@@ -55,7 +55,7 @@ class Controller:
         live = [(node.id, node.incarnation) for node in self._image.live_nodes]
         self._watch.restore(live, self._clock.monotonic())
 
-    def on_turn(self, now_s: float) -> bool:
+    def on_change(self, now_s: float) -> bool:
         """Answer heartbeats, and declare nodes dead. Returns whether this node is the controller of a cluster now."""
         log = self._proposer.log
         core = log.core

@@ -113,7 +113,7 @@ class MultiNode:
         self._image.subscribe(self._follow)
         self.controller.start()
         self._tasks.run(self.membership.watch(), "monitoring the membership")
-        self.on_turn(self._clock.monotonic())
+        self.on_change(self._clock.monotonic())
 
     async def stop(self) -> None:
         """Close everything."""
@@ -126,7 +126,7 @@ class MultiNode:
             await self.removal.stop()
         await self.peers.stop()
 
-    def on_turn(self, now_s: float) -> None:
+    def on_change(self, now_s: float) -> None:
         """Called when the metadata log advances."""
         if not self._is_started:
             return
@@ -134,10 +134,10 @@ class MultiNode:
         self.peers.follow_members()
         if not log.is_alone:
             self._heartbeats.start()
-        if self.controller.on_turn(now_s):
-            self.admission.on_turn(now_s)
-            self.removal.on_turn()
-        self.applied_here.on_turn(log.applied_index)
+        if self.controller.on_change(now_s):
+            self.admission.on_change(now_s)
+            self.removal.on_change()
+        self.applied_here.on_change(log.applied_index)
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""

@@ -190,7 +190,7 @@ class Removal:
         return RemoveNodeResponse()
 
     async def remove(self, node_id: int) -> None:
-        """Record the removal in the log. `on_turn` does the rest.
+        """Record the removal in the log. `on_change` does the rest.
 
         Raises NoController if this node isn't the controller, and the errors of `check_removable` and
         `Proposer.propose`.
@@ -232,7 +232,7 @@ class Removal:
             f"{_counted(left.segments, 'sealed segment')} with {left.size_bytes / 1e6:.1f} MB{problem}"
         )
 
-    def on_turn(self) -> None:
+    def on_change(self) -> None:
         """Drop removed nodes from the membership, one at a time. This node goes last, once another one leads."""
         if not self._image.removed_nodes:
             return

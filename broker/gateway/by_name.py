@@ -46,10 +46,10 @@ async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, cont
         return response
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE if response.was_sent else NO_COORDINATOR
     topics = []
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         failed = [
             offset_commit.OffsetCommitResponsePartition(partition_index=each.partition_index, error_code=code)
-            async for each in context.turns.each(topic.partitions)
+            async for each in context.slicer.each(topic.partitions)
         ]
         topics.append(
             offset_commit.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=failed)
@@ -63,12 +63,12 @@ async def forward_offset_fetch(request: offset_fetch.OffsetFetchRequest, context
         return await _OFFSETS_OF_GROUPS.forward(request, context)
     response = await forward_to_coordinator(request, context)
     if context.api_version == 1 and response.error_code:
-        async for topic in context.turns.each(request.topics or ()):
+        async for topic in context.slicer.each(request.topics or ()):
             failed = [
                 offset_fetch.OffsetFetchResponsePartition(
                     partition_index=index, committed_offset=-1, error_code=response.error_code
                 )
-                async for index in context.turns.each(topic.partition_indexes)
+                async for index in context.slicer.each(topic.partition_indexes)
             ]
             response.topics.append(offset_fetch.OffsetFetchResponseTopic(name=topic.name, partitions=failed))
     return response
@@ -118,7 +118,7 @@ class Split(NamedTuple):
 
     async def forward(self, request: Any, context: GatewayContext) -> Any:
         """Ask each node about its items. The results are in request order."""
-        each, (key_of, owner, failure) = context.turns.each, self.subject
+        each, (key_of, owner, failure) = context.slicer.each, self.subject
         response_class = _response_class(request)
         (result_class,) = (it.type.element for it in schema_of(response_class).fields if it.name == self.results)
         results: dict[Hashable, list[Any]] = {}

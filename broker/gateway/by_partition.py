@@ -40,7 +40,7 @@ class Scatter:
 
     async def ask(self, request: Any, entries: Iterable[Entry]) -> None:
         """Get a result for each entry. ``request`` has the fields that are the same for all nodes."""
-        run = self._context.turns.run
+        run = self._context.slicer.run
         for pause_s in (*RETRY_PAUSES_S, None):
             shares = await run(self.by_leader(entries))
             requests = {node_id: await run(self.request(request, share)) for node_id, share in shares.items()}
@@ -107,7 +107,7 @@ async def _ask_leaders(
     """The topics of the response, made by ``topic``."""
     scatter = Scatter(shape, context)
     await scatter.ask(request, entries)
-    return await context.turns.run(by_topic(scatter.results.items(), topic))
+    return await context.slicer.run(by_topic(scatter.results.items(), topic))
 
 
 def _named(cls: type) -> Callable[[str, list[Any]], Any]:

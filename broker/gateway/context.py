@@ -63,7 +63,7 @@ class GatewayContext(Context):
         try:
             form.request.encode_parts(request, parts, SHORT_ELEMENTS)
         except LongMessage:
-            await self.turns.run(form.request.encode_in_steps(request, parts))
+            await self.slicer.run(form.request.encode_in_steps(request, parts))
             parts = [b"".join(parts)]
         pending = PendingResponse(self.account)
         self.links.to(node_id).send(parts, pending)
@@ -75,13 +75,13 @@ class GatewayContext(Context):
         except TooManyElements:
             steps = form.response.decode_in_steps(frame, form.body_at)
         if api_key == FETCH_KEY or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch asks for no more than its share
-            return (await self.turns.run(steps))[0]
+            return (await self.slicer.run(steps))[0]
         memory = self.connection.memory
         if memory.used_bytes > memory.max_bytes * LARGE_ANSWERS_SHARE:
             return NoAnswer("the gateway has no memory for such a large response now", was_sent=True)
         kept = memory.keep(frame)
         try:
-            return (await self.turns.run(steps))[0]
+            return (await self.slicer.run(steps))[0]
         finally:
             memory.let_go(kept)
 

@@ -57,7 +57,7 @@ _SHAPE = Shape(
 async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse:
     """Answer a full fetch, or one within a session (KIP-227)."""
     try:
-        wishes = await context.turns.run(wanted_partitions(request, context))
+        wishes = await context.slicer.run(wanted_partitions(request, context))
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
     return await _Fetch(request, wishes, context).answer()
@@ -84,7 +84,7 @@ class _Fetch:
         self._until_s = self._now_s() + min(request.max_wait_ms, MAX_WAIT_MS) / 1000
 
     async def answer(self) -> FetchResponse:
-        run, scatter = self._context.turns.run, self._scatter
+        run, scatter = self._context.slicer.run, self._scatter
         shares = await run(scatter.by_leader(self._entries()))
         # a single leader can do the waiting itself, which saves a round trip
         has_one_leader = [len(share) for share in shares.values()] == [len(self._partitions)]
@@ -121,7 +121,7 @@ class _Fetch:
         """Give back the memory of records that will be read again, so that a fetch holds none while it waits."""
         account = self._context.account
         if account.held_bytes:
-            async for data in self._context.turns.each(self._scatter.results.values()):
+            async for data in self._context.slicer.each(self._scatter.results.values()):
                 data.records = b""
         account.release()
 
@@ -138,7 +138,7 @@ class _Fetch:
 
     async def _wait(self, shares: dict[int, list[Entry]]) -> bool:
         """Let the leaders wait for records, until the first one answers. False if all partitions must be read again."""
-        run, scatter = self._context.turns.run, self._scatter
+        run, scatter = self._context.slicer.run, self._scatter
         wait_ms = max(0, round((self._until_s - self._now_s()) * 1000))
         if scatter.unreachable:
             wait_ms = min(wait_ms, ERROR_WAIT_MS)

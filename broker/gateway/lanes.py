@@ -318,7 +318,7 @@ class Lanes:
         self._links.upstreams.retries += len(lane.refused)
         lane.waiting.extendleft(reversed(lane.refused))
         lane.refused.clear()
-        self._node.turns.soon(partial(self._advance, [lane]))
+        self._node.slicer.schedule(partial(self._advance, [lane]))
 
     def _give_up_refused(self, lane: _Lane) -> None:
         """Pass the node's errors on to the client."""

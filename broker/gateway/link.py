@@ -116,7 +116,7 @@ class Upstream:
     def __init__(self, node_id: int, node: Services) -> None:
         self.node_id = node_id
         self.cluster_id = node.me.cluster_id
-        self.turns = node.turns
+        self.slicer = node.slicer
         self.links: set[Link] = set()
         self.probe: Link | None = None
         self.receive_view = memoryview(bytearray(RECEIVE_BYTES))
@@ -198,7 +198,7 @@ class Link(asyncio.BufferedProtocol):
             self._give_up(self.unanswered.popleft(), NoAnswer(self.failure, self._is_confirmed))
 
     def _give_up(self, done: Done, outcome: NoAnswer) -> None:
-        self._upstream.turns.soon(partial(done, outcome))
+        self._upstream.slicer.schedule(partial(done, outcome))
 
     def _fail(self, reason: str) -> None:
         if self.unanswered:

@@ -90,7 +90,7 @@ class Gateway(Listener):
         self._clients: dict[Connection, tuple[Links, Lanes, Account]] = {}
         self.response_memory = ResponseMemory(limits.buffered_bytes)
         self._watching: asyncio.Task[None] | None = None
-        self._handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.turns, _route)
+        self._handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, _route)
         max_frame_bytes = node.settings.socket_request_max_bytes
         super().__init__(CLIENT_LISTENER, self._handling, limits, max_frame_bytes, node.clock, metrics)
 

@@ -7,7 +7,7 @@ from walrusmq.broker.gateway.link import header
 from walrusmq.broker.server.handling import PRODUCE_KEY, Route
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.produce import ProduceRequest
-from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.runtime.waits import Deferred
 
 
@@ -17,12 +17,12 @@ def produce(request: ProduceRequest, context: GatewayContext) -> Deferred:
         for data in topic.partition_data:
             if data.records is not None:
                 data.records = bytes(data.records)
-    return at_once(context.lanes.take(request, context))
+    return run_to_end(context.lanes.take(request, context))
 
 
 async def produce_in_turns(request: ProduceRequest, context: GatewayContext) -> Deferred:
     """Forward the batches of a long request, whose bytes stay valid."""
-    return await context.turns.run(context.lanes.take(request, context))
+    return await context.slicer.run(context.lanes.take(request, context))
 
 
 class Verbatim:

@@ -38,7 +38,7 @@ from walrusmq.segments.commit import Acknowledged, settles
 if TYPE_CHECKING:
     from walrusmq.broker.groups.offsets_log import OffsetsLog
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")
@@ -69,7 +69,7 @@ class CommittedOffsets:
         log: OffsetsLog,
         image: ClusterImage,
         memory: GroupsMemory,
-        turns: Turns,
+        slicer: TimeSlicer,
         groups: Mapping[str, Group],
         make: Callable[[str, str], Group],
         forget: Callable[[Group], None],
@@ -77,7 +77,7 @@ class CommittedOffsets:
         self._log = log
         self._image = image
         self._memory = memory
-        self._turns = turns
+        self._slicer = slicer
         self._groups = groups
         self._make = make
         self._forget = forget
@@ -169,14 +169,14 @@ class CommittedOffsets:
         group_ids = list(self._groups)
 
         async def offsets() -> AsyncIterator[Removal]:
-            async for group_id in self._turns.each(group_ids):
+            async for group_id in self._slicer.each(group_ids):
                 group = self._groups.get(group_id)
                 if group is not None:
                     for removal in self._expired(group, retention_ms, now_ms()):
                         yield removal
 
         async def whole_groups() -> AsyncIterator[Removal]:
-            async for group_id in self._turns.each(group_ids):
+            async for group_id in self._slicer.each(group_ids):
                 yield Removal(group_id, None)
 
         await self._remove_all(offsets())
@@ -215,7 +215,7 @@ class CommittedOffsets:
         self._tasks.run(self._drop(forgotten), "forgetting offsets")
 
     async def _drop(self, forgotten: Offsets) -> None:
-        async for group_id in self._turns.each(list(forgotten)):
+        async for group_id in self._slicer.each(list(forgotten)):
             forgotten.drop(group_id)
 
     def _check_room(self, owner: str, growth_bytes: int) -> None:
@@ -246,7 +246,7 @@ class CommittedOffsets:
 
     async def _sweep(self) -> None:
         async def stale() -> AsyncIterator[Removal]:
-            async for group_id in self._turns.each(list(self._offsets)):
+            async for group_id in self._slicer.each(list(self._offsets)):
                 for removal in self._take_out_stale(group_id):
                     yield removal
 

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.runtime.waits import Deadlines
     from walrusmq.segments.partition import Partition
 
@@ -62,15 +62,15 @@ class GroupCoordinator:
         proposer: Proposer,
         led: LedPartitions,
         deadlines: Deadlines,
-        turns: Turns,
+        slicer: TimeSlicer,
         settings: Settings,
         clock: Clock,
     ) -> None:
         self._image = image
-        self._turns = turns
+        self._slicer = slicer
         self._settings = settings
         self._clock = clock
-        self._log = OffsetsLog(image, proposer, led, deadlines, turns, settings, clock)
+        self._log = OffsetsLog(image, proposer, led, deadlines, slicer, settings, clock)
         self._limits = GroupLimits(
             min_session_ms=settings.group_min_session_timeout_ms,
             max_session_ms=settings.group_max_session_timeout_ms,
@@ -81,7 +81,7 @@ class GroupCoordinator:
         )
         self._groups: dict[str, Group] = {}
         self.committed = CommittedOffsets(
-            self._log, image, self._limits.memory, turns, self._groups, self._make, self._forget
+            self._log, image, self._limits.memory, slicer, self._groups, self._make, self._forget
         )
         self._topic_id = b""
         """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
@@ -297,7 +297,7 @@ class GroupCoordinator:
 
     async def _forget_partition(self, index: int) -> None:
         async with self._one_by_one:
-            async for group_id in self._turns.each({*self._groups, *self.committed.group_ids}):
+            async for group_id in self._slicer.each({*self._groups, *self.committed.group_ids}):
                 if self._log.index_of(group_id) == index:
                     self.committed.forget(group_id)
                     group = self._groups.get(group_id)
@@ -315,7 +315,7 @@ class GroupCoordinator:
         self.committed.forget_all()
 
     async def _retire_all(self, groups: list[Group]) -> None:
-        async for _ in self._turns.each(range(len(groups))):
+        async for _ in self._slicer.each(range(len(groups))):
             self._retire(groups.pop())  # freed one by one: all at once would take long
 
     async def _load_all(self, partitions: Sequence[Partition]) -> None:
@@ -359,7 +359,7 @@ class GroupCoordinator:
             else:
                 assert value is None or isinstance(value, GroupMetadataValue)
                 groups[key.group] = value
-        async for group_id, group in self._turns.each(groups.items()):
+        async for group_id, group in self._slicer.each(groups.items()):
             if partition.topic_id != self._topic_id:
                 return
             if group is not None:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.runtime.waits import Deadlines
     from walrusmq.segments.partition import Partition
 
@@ -64,7 +64,7 @@ class OffsetsLog:
         proposer: Proposer,
         led: LedPartitions,
         deadlines: Deadlines,
-        turns: Turns,
+        slicer: TimeSlicer,
         settings: Settings,
         clock: Clock,
     ) -> None:
@@ -74,7 +74,7 @@ class OffsetsLog:
         self._proposer = proposer
         self._led = led
         self._deadlines = deadlines
-        self._turns = turns
+        self._slicer = slicer
         self._settings = settings
         self._clock = clock
         self._making = asyncio.Lock()
@@ -200,8 +200,8 @@ class OffsetsLog:
             if data is None:
                 await _changed(partition)
                 continue
-            async for batch in self._turns.each(decode_batches(data)):
-                async for record in self._turns.each(batch.records):
+            async for batch in self._slicer.each(decode_batches(data)):
+                async for record in self._slicer.each(batch.records):
                     try:
                         yield decode_record(record)
                     except UnknownRecord as error:

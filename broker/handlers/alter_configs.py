@@ -32,10 +32,13 @@ async def alter_configs(request: AlterConfigsRequest, context: Context) -> Alter
         Alteration(
             resource.resource_type,
             resource.resource_name,
-            [Change(config.name, Operation.SET, config.value) async for config in context.turns.each(resource.configs)],
+            [
+                Change(config.name, Operation.SET, config.value)
+                async for config in context.slicer.each(resource.configs)
+            ],
             is_whole=True,
         )
-        async for resource in context.turns.each(request.resources)
+        async for resource in context.slicer.each(request.resources)
     ]
     return AlterConfigsResponse(
         responses=[
@@ -50,7 +53,7 @@ async def alter_resources(
 ) -> AsyncIterator[dict[str, Any]]:
     """Alter each resource, and yield the fields of its response. IncrementalAlterConfigs uses this too."""
     outcomes = await _alter(alterations, validate_only, context)
-    async for alteration, error in context.turns.each(zip(alterations, outcomes, strict=True)):
+    async for alteration, error in context.slicer.each(zip(alterations, outcomes, strict=True)):
         yield {
             "error_code": ErrorCode.NONE if error is None else error.code,
             "error_message": None if error is None else str(error),
@@ -70,7 +73,7 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
     counts = Counter((alteration.resource_type, alteration.resource_name) for alteration in alterations)
     outcomes: list[KafkaError | None] = [None] * len(alterations)
     wanted: dict[int, Alteration] = {}
-    async for place, alteration in context.turns.each(enumerate(alterations)):
+    async for place, alteration in context.slicer.each(enumerate(alterations)):
         if counts[alteration.resource_type, alteration.resource_name] > 1:
             outcomes[place] = InvalidRequest("Each resource must appear at most once.")
         elif validate_only:
@@ -78,7 +81,7 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
         else:
             wanted[place] = alteration
     results = await propose_each(
-        partial(_apply, node, planner), list(wanted.values()), PROPOSAL_TIMEOUT_MS, context.turns
+        partial(_apply, node, planner), list(wanted.values()), PROPOSAL_TIMEOUT_MS, context.slicer
     )
     await node.proposer.others_have_applied()
     for place, result in zip(wanted, results, strict=True):

@@ -55,11 +55,11 @@ async def alter_partition_reassignments(
     node = context.node
     until_s = asyncio.get_running_loop().time() + request.timeout_ms / 1000
     responses: dict[str, ReassignableTopicResponse] = {}
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         responses[topic.name] = ReassignableTopicResponse(name=topic.name, partitions=[])
     moves: list[_Move] = []
     every = ((topic.name, each) for topic in request.topics for each in topic.partitions)
-    async for name, wanted in context.turns.each(every):
+    async for name, wanted in context.slicer.each(every):
         outcome = ReassignablePartitionResponse(partition_index=wanted.partition_index, error_message=None)
         responses[name].partitions.append(outcome)
         try:

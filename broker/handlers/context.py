@@ -18,7 +18,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.store import SegmentStore
@@ -74,7 +74,7 @@ class Services:
     groups: Callable[[], GroupCoordinator]
     """Returns the group coordinator, starting it on first use."""
 
-    turns: Turns = field(default_factory=Turns)
+    slicer: TimeSlicer = field(default_factory=TimeSlicer)
     shared_work: SharedWork = field(default_factory=SharedWork)
     producer_ids: ProducerIds = field(default_factory=ProducerIds)
     fetch_sessions: FetchSessions = field(init=False)
@@ -110,9 +110,9 @@ class Context:
     """A handler's cache for this connection and version. The handler must limit its size."""
 
     @property
-    def turns(self) -> Turns:
+    def slicer(self) -> TimeSlicer:
         """Lets a handler process a large request without blocking the event loop."""
-        return self.node.turns
+        return self.node.slicer
 
     def only_broker(self) -> NodeAddress | None:
         """The one broker that a gateway's client sees in place of the nodes; None for other clients."""

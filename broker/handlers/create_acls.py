@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.create_acls import (
 @handles(CreateAclsRequest)
 async def create_acls(request: CreateAclsRequest, context: Context) -> Any:
     """Refuse each rule."""
-    async for rule in context.turns.each(request.creations):
+    async for rule in context.slicer.each(request.creations):
         if _is_unknown_rule(rule):
             return refuse_unknown(context)
     refusal = AclCreationResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=NO_AUTHORIZER)

@@ -50,16 +50,16 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
         try:
             outcomes |= await _plan(single, context)
         except PolicyViolation as refusal:
-            named = context.turns.each(request.topics)
+            named = context.slicer.each(request.topics)
             return CreatePartitionsResponse(results=[_result(topic.name, refusal) async for topic in named])
     if not request.validate_only:
         commands = {name: plan for name, plan in outcomes.items() if isinstance(plan, CreatePartitions)}
-        results = await propose_each(node.proposer.propose, list(commands.values()), request.timeout_ms, context.turns)
+        results = await propose_each(node.proposer.propose, list(commands.values()), request.timeout_ms, context.slicer)
         await node.proposer.others_have_applied()
         for name, result in zip(commands, results, strict=True):
             if isinstance(result, KafkaError):
                 outcomes[name] = result
-    answered = context.turns.each(outcomes.items())
+    answered = context.slicer.each(outcomes.items())
     return CreatePartitionsResponse(results=[_result(name, outcome) async for name, outcome in answered])
 
 
@@ -70,7 +70,7 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     """
     planned: dict[str, CreatePartitions | KafkaError] = {}
     left = MAX_PARTITIONS_PER_REQUEST
-    async for wanted in context.turns.each(topics):
+    async for wanted in context.slicer.each(topics):
         try:
             planned[wanted.name] = command = _grown(wanted, context.node.image, left)
             left -= len(command.partitions)

@@ -38,10 +38,10 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
         commands = [outcome for outcome in results.values() if isinstance(outcome, CreateTopic)]
         check_command_total(commands)
     except KafkaError as refusal:
-        named = context.turns.each(request.topics)
+        named = context.slicer.each(request.topics)
         return CreateTopicsResponse(topics=[_failed(topic.name, refusal) async for topic in named])
     if not request.validate_only:
-        outcomes = await propose_each(node.proposer.propose, commands, request.timeout_ms, context.turns)
+        outcomes = await propose_each(node.proposer.propose, commands, request.timeout_ms, context.slicer)
         await node.proposer.others_have_applied()
         for command, outcome in zip(commands, outcomes, strict=True):
             if isinstance(outcome, KafkaError):
@@ -50,7 +50,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
     return CreateTopicsResponse(
         topics=[
             _failed(name, outcome) if isinstance(outcome, KafkaError) else _created(outcome, shown)
-            async for name, outcome in context.turns.each(results.items())
+            async for name, outcome in context.slicer.each(results.items())
         ]
     )
 
@@ -61,7 +61,7 @@ async def _plan(
     """The command or the error for each topic, by name and in request order."""
     planner = TopicPlanner(context.node.image, context.node.settings)
     planned: dict[str, CreateTopic | KafkaError] = {}
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         try:
             if counts[topic.name] > 1:
                 raise InvalidRequest("Duplicate topic name.")

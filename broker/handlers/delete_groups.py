@@ -12,7 +12,7 @@ from walrusmq.protocol.messages.delete_groups import DeletableGroupResult, Delet
 async def delete_groups(request: DeleteGroupsRequest, context: Context) -> DeleteGroupsResponse:
     """Handle each group independently. A duplicate is deleted once."""
     results = []
-    async for group_id in context.turns.each(dict.fromkeys(request.groups_names)):
+    async for group_id in context.slicer.each(dict.fromkeys(request.groups_names)):
         result = DeletableGroupResult(group_id=group_id)
         try:
             await context.node.groups().delete(group_id)

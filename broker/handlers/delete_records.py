@@ -43,12 +43,14 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     node = context.node
     # for a duplicate partition, the last offset wins, as in Kafka
     wanted: dict[str, dict[int, int]] = {}
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         offsets = wanted.setdefault(topic.name, {})
         offsets.update((each.partition_index, each.offset) for each in topic.partitions)
     results: dict[tuple[str, int], DeleteRecordsPartitionResult] = {}
     moves: dict[tuple[str, int], _Move] = {}
-    async for name, index in context.turns.each((name, index) for name, offsets in wanted.items() for index in offsets):
+    async for name, index in context.slicer.each(
+        (name, index) for name, offsets in wanted.items() for index in offsets
+    ):
         result = DeleteRecordsPartitionResult(partition_index=index, low_watermark=NO_OFFSET)
         results[name, index] = result
         try:
@@ -56,7 +58,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
         except KafkaError as error:
             result.error_code = error.code
     timeout_ms = max(request.timeout_ms, MIN_TIMEOUT_MS)
-    outcomes = await propose_each(partial(_move, node), list(moves.values()), timeout_ms, context.turns)
+    outcomes = await propose_each(partial(_move, node), list(moves.values()), timeout_ms, context.slicer)
     for key, outcome in zip(moves, outcomes, strict=True):
         if isinstance(outcome, KafkaError):
             results[key].error_code = outcome.code
@@ -65,7 +67,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=name, partitions=[results[name, index] for index in offsets])
-            async for name, offsets in context.turns.each(wanted.items())
+            async for name, offsets in context.slicer.each(wanted.items())
             if offsets
         ]
     )

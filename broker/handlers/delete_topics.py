@@ -39,15 +39,15 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
         wanted = request.topics
     else:
         wanted = [DeleteTopicState(name=name) for name in request.topic_names]
-    results = [result async for result in context.turns.each(_plan(wanted, context.node.image))]
+    results = [result async for result in context.slicer.each(_plan(wanted, context.node.image))]
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
-        states = context.turns.each(wanted)
+        states = context.slicer.each(wanted)
         return DeleteTopicsResponse(responses=[_failed(state.name, state.topic_id, late) async for state in states])
     deletable = [result for result in results if not result.error_code]
     commands = [DeleteTopic(topic_id=result.topic_id) for result in deletable]
-    outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.turns)
+    outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.slicer)
     await context.node.proposer.others_have_applied()
     for result, outcome in zip(deletable, outcomes, strict=True):
         if isinstance(outcome, KafkaError):

@@ -40,7 +40,7 @@ async def describe_client_quotas(
 async def _check(components: list[ComponentData], context: Context) -> None:
     """Raise InvalidRequest or UnsupportedVersion for the first fault, in Kafka's order."""
     seen: set[str] = set()
-    async for component in context.turns.each(components):
+    async for component in context.slicer.each(components):
         kind = component.entity_type
         if not kind:
             raise InvalidRequest("an entity type can't be empty")

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 async def describe_configs(request: DescribeConfigsRequest, context: Context) -> DescribeConfigsResponse:
     """Handle each resource independently, so that one failure doesn't affect the others."""
     size = ResponseSize()
-    resources = size.each(request.resources, context.turns)
+    resources = size.each(request.resources, context.slicer)
     return DescribeConfigsResponse(results=[_result(resource, request, context, size) async for resource in resources])
 
 

@@ -24,7 +24,7 @@ FIRST_VERSION_THAT_MISSES_GROUPS = 6
 async def describe_groups(request: DescribeGroupsRequest, context: Context) -> DescribeGroupsResponse:
     """Answer each group in the request's order."""
     size = ResponseSize()
-    groups = [_describe(group_id, context, size) async for group_id in size.each(request.groups, context.turns)]
+    groups = [_describe(group_id, context, size) async for group_id in size.each(request.groups, context.slicer)]
     if request.include_authorized_operations:
         for group in groups:
             if not group.error_code:

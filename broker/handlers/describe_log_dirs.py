@@ -48,7 +48,7 @@ async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str
     if request.topics is None:
         return {topic.name: range(len(topic.partitions)) for topic in context.node.image.topics.values()}
     found: dict[str, dict[int, None]] = {}
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         found.setdefault(topic.topic, {}).update(dict.fromkeys(topic.partitions))
     return dict(found)
 
@@ -57,9 +57,9 @@ async def _sizes(wanted: dict[str, Iterable[int]], context: Context) -> list[Des
     """By topic, the partitions that this node leads or holds a segment of."""
     node = context.node
     topics = []
-    async for name, indexes in context.turns.each(wanted.items()):
+    async for name, indexes in context.slicer.each(wanted.items()):
         sizes = []
-        async for index in context.turns.each(indexes):
+        async for index in context.slicer.each(indexes):
             topic = node.image.topics_by_name.get(name)  # it may be deleted meanwhile
             held = held_of(topic, index, node.led) if topic and 0 <= index < len(topic.partitions) else None
             if held is not None:

@@ -32,10 +32,10 @@ async def describe_producers(request: DescribeProducersRequest, context: Context
     """Answer each partition in the request's order, including duplicates."""
     topics: list[TopicResponse] = []
     left = MAX_DESCRIBED_PRODUCERS
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         described = TopicResponse(name=topic.name)
         topics.append(described)
-        async for index in context.turns.each(topic.partition_indexes):
+        async for index in context.slicer.each(topic.partition_indexes):
             answer = await _describe(context, topic.name, index, left)
             left -= len(answer.active_producers)
             described.partitions.append(answer)
@@ -73,5 +73,5 @@ async def _producers(context: Context, name: str, index: int, limit: int) -> lis
             last_timestamp=batches[-1].max_timestamp,
             coordinator_epoch=NO_EPOCH_OF_A_COORDINATOR,
         )
-        async for producer_id, epoch, _, batches, _ in context.turns.each(snapshot)
+        async for producer_id, epoch, _, batches, _ in context.slicer.each(snapshot)
     ]

@@ -40,8 +40,8 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
                 _node(member, context) for member in context.node.proposer.log.core.configuration.members
             ]
         return response
-    async for topic in context.turns.each(request.topics):
-        partitions = [_not_hosted(each.partition_index) async for each in context.turns.each(topic.partitions)]
+    async for topic in context.slicer.each(request.topics):
+        partitions = [_not_hosted(each.partition_index) async for each in context.slicer.each(topic.partitions)]
         response.topics.append(TopicData(topic_name=topic.topic_name, partitions=partitions))
     return response
 

@@ -40,7 +40,7 @@ async def describe_topic_partitions(
     if refusal is not ErrorCode.NONE:
         refused = [
             DescribeTopicPartitionsResponseTopic(error_code=refusal, name=topic.name)
-            async for topic in context.turns.each(request.topics)
+            async for topic in context.slicer.each(request.topics)
         ]
         return DescribeTopicPartitionsResponse(topics=refused)
     first = 0
@@ -77,7 +77,7 @@ async def _page(
     image = context.node.image
     response = DescribeTopicPartitionsResponse()
     left = limit
-    async for name in context.turns.each(names):
+    async for name in context.slicer.each(names):
         if left == 0:
             response.next_cursor = Cursor(topic_name=name, partition_index=0)
             break
@@ -88,7 +88,7 @@ async def _page(
             end = min(first + left, len(topic.partitions))
             partitions = [
                 _describe_partition(index, topic.partitions[index], placements)
-                async for index in context.turns.each(range(first, end))
+                async for index in context.slicer.each(range(first, end))
             ]
             response.topics.append(_describe(topic, partitions))
             if end < len(topic.partitions):
@@ -102,9 +102,9 @@ async def _page(
 async def _add_segments(response: DescribeTopicPartitionsResponse, context: Context) -> None:
     """List each partition's segments. Once the limit is reached, the remaining partitions get none."""
     left = MAX_PAGE_SEGMENTS
-    async for topic in context.turns.each(response.topics):
+    async for topic in context.slicer.each(response.topics):
         known = context.node.image.topics.get(topic.topic_id)
-        async for described in context.turns.each(topic.partitions if known is not None else []):
+        async for described in context.slicer.each(topic.partitions if known is not None else []):
             assert known is not None, "only existing topics have partitions"
             partition = known.partitions[described.partition_index]
             left -= len(partition.sealed) + 1
@@ -120,7 +120,7 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
                     size_bytes=facts.size_bytes,
                     members=list(facts.members),
                 )
-                async for facts in context.turns.each(sealed)
+                async for facts in context.slicer.each(sealed)
             ]
             described.segments.append(
                 SegmentDetails(

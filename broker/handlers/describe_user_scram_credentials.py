@@ -20,7 +20,7 @@ async def describe_user_scram_credentials(
 ) -> DescribeUserScramCredentialsResponse:
     """An empty or null list asks for all users with credentials, so the result is empty."""
     counts = Counter(user.name for user in request.users or ())
-    users = context.turns.each(counts.items())
+    users = context.slicer.each(counts.items())
     return DescribeUserScramCredentialsResponse(
         error_message="", results=[_unknown(name, count) async for name, count in users]
     )

@@ -33,7 +33,7 @@ from walrusmq.protocol.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
-from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.partition import Partition
 
@@ -127,12 +127,12 @@ class Fetch:
                 pass
             return self._response
         deferred = self._wait(max_wait_ms)
-        at_once(self._watch())
+        run_to_end(self._watch())
         return deferred
 
     async def _answer_in_turns(self, max_wait_ms: int) -> FetchResponse:
         """Do the same for many partitions, a few at a time."""
-        run = self._context.turns.run
+        run = self._context.slicer.run
         await run(self._read())
         if not self._is_enough and self._may_wait(max_wait_ms):
             over = asyncio.get_running_loop().create_future()
@@ -152,7 +152,7 @@ class Fetch:
         if self._is_long:
             self._deferred.resolve(None)  # the response is built in slices
         elif not self._deferred.is_done:
-            at_once(self._read())
+            run_to_end(self._read())
             self._finish()
 
     def _may_wait(self, max_wait_ms: int) -> bool:
@@ -205,7 +205,7 @@ class Fetch:
         """Called when a partition has more data or is gone. This runs on the append path, so it only counts."""
         if not self._is_woken and self._has_enough_with(partition):
             self._is_woken = True
-            self._context.turns.soon(self._look_again)
+            self._context.slicer.schedule(self._look_again)
 
     def _has_enough_with(self, partition: Partition) -> bool:
         """Whether enough data has arrived, judging by file positions alone."""
@@ -226,7 +226,7 @@ class Fetch:
         if self._is_long:
             self.end()
             return
-        at_once(self._read())
+        run_to_end(self._read())
         if self._is_enough:
             self._finish()
         else:
@@ -235,7 +235,7 @@ class Fetch:
 
     def _finish(self) -> None:
         self._stop_waiting()
-        at_once(self._respond())
+        run_to_end(self._respond())
         self._deferred.resolve(self._response)
 
     def _client_left(self) -> None:
@@ -245,7 +245,7 @@ class Fetch:
 
     def _stop_waiting(self) -> None:
         """Clean up after responding, or after the client has disconnected."""
-        at_once(self._unwatch())
+        run_to_end(self._unwatch())
         self._timer.cancel()
         self._context.node.waiting_fetches.discard(self)
         self._context.connection.when_lost = None
@@ -418,7 +418,7 @@ def release(found: list[tuple[WantedPartition, PartitionData]]) -> None:
 def fetch(request: FetchRequest, context: Context) -> Any:
     """Answer a full fetch, or one within a session (KIP-227). File regions are sent without copying."""
     try:
-        partitions, session, is_full = at_once(wanted_partitions(request, context))
+        partitions, session, is_full = run_to_end(wanted_partitions(request, context))
     except KafkaError as error:
         return _without_session(error, context)
     return Fetch(request, context, partitions, session, is_full).begin(request.max_wait_ms)
@@ -428,7 +428,7 @@ def fetch(request: FetchRequest, context: Context) -> Any:
 async def fetch_in_turns(request: FetchRequest, context: Context) -> Any:
     """Do the same for a request that names many partitions."""
     try:
-        wishes = await context.turns.run(wanted_partitions(request, context))
+        wishes = await context.slicer.run(wanted_partitions(request, context))
     except KafkaError as error:
         return _without_session(error, context)
     outcome = Fetch(request, context, *wishes).begin(request.max_wait_ms)

@@ -28,7 +28,7 @@ LIBRDKAFKAS_VERSION = 2
 async def find_coordinator(request: FindCoordinatorRequest, context: Context) -> FindCoordinatorResponse:
     """Answer each key. The first request creates the offsets topic."""
     if context.api_version >= FIRST_VERSION_WITH_SEVERAL:
-        keys = context.turns.each(request.coordinator_keys)
+        keys = context.slicer.each(request.coordinator_keys)
         return FindCoordinatorResponse(coordinators=[await _find(key, request.key_type, context) async for key in keys])
     found = await _find(request.key, request.key_type, context)
     return FindCoordinatorResponse(

@@ -24,10 +24,10 @@ async def incremental_alter_configs(
             resource.resource_name,
             [
                 Change(config.name, config.config_operation, config.value)
-                async for config in context.turns.each(resource.configs)
+                async for config in context.slicer.each(resource.configs)
             ],
         )
-        async for resource in context.turns.each(request.resources)
+        async for resource in context.slicer.each(request.resources)
     ]
     return IncrementalAlterConfigsResponse(
         responses=[

@@ -20,7 +20,7 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
         if context.api_version < FIRST_VERSION_WITH_SEVERAL:
             return LeaveGroupResponse(error_code=_leave(request.group_id, [(request.member_id, None)], context)[0])
         members = []
-        async for leaving in context.turns.each(batches(request.members, MEMBERS_PER_TURN)):
+        async for leaving in context.slicer.each(batches(request.members, MEMBERS_PER_TURN)):
             identities = [(member.member_id, member.group_instance_id) for member in leaving]
             codes = _leave(request.group_id, identities, context)
             members += [

@@ -31,7 +31,7 @@ async def list_config_resources(request: ListConfigResourcesRequest, context: Co
     wanted = set(request.resource_types) or known
     if not wanted <= known:
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
-    resources = context.turns.each(_resources(wanted, context.node.image))
+    resources = context.slicer.each(_resources(wanted, context.node.image))
     return ListConfigResourcesResponse(config_resources=[resource async for resource in resources])
 
 

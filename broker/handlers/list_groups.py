@@ -13,8 +13,8 @@ CLASSIC = "classic"
 @handles(ListGroupsRequest)
 async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroupsResponse:
     """List the groups that match both filters, ignoring case."""
-    states = {state.lower() async for state in context.turns.each(request.states_filter)}
-    types = {group_type.lower() async for group_type in context.turns.each(request.types_filter)}
+    states = {state.lower() async for state in context.slicer.each(request.states_filter)}
+    types = {group_type.lower() async for group_type in context.slicer.each(request.types_filter)}
     if types and CLASSIC not in types:
         return ListGroupsResponse()
     try:
@@ -29,7 +29,7 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
                 group_state=group.state.value,
                 group_type=CLASSIC,
             )
-            async for group in context.turns.each(groups)
+            async for group in context.slicer.each(groups)
             if not states or group.state.value.lower() in states
         ]
     )

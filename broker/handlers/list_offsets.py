@@ -57,8 +57,8 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
     """Answer each partition once; one that is asked for twice gets INVALID_REQUEST instead, as in Kafka."""
     topics: dict[str, ListOffsetsTopicResponse] = {}
     answered: dict[tuple[str, int], ListOffsetsPartitionResponse] = {}
-    async for topic in context.turns.each(request.topics):
-        async for wanted in context.turns.each(topic.partitions):
+    async for topic in context.slicer.each(request.topics):
+        async for wanted in context.slicer.each(topic.partitions):
             key = (topic.name, wanted.partition_index)
             if key in answered:
                 _fail(answered[key], InvalidRequest("the request has this partition twice"))

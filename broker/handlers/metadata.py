@@ -77,7 +77,7 @@ async def _wanted_topics(request: MetadataRequest, wanted: list[MetadataRequestT
     ids: dict[bytes, None] = {}
     names: dict[str, None] = {}
     has_nameless = False
-    async for topic in context.turns.each(wanted):
+    async for topic in context.slicer.each(wanted):
         if topic.topic_id != ZERO_UUID:
             ids[topic.topic_id] = None
         if topic.name is None:
@@ -88,7 +88,7 @@ async def _wanted_topics(request: MetadataRequest, wanted: list[MetadataRequestT
     if refusal is not ErrorCode.NONE:
         refused = [
             MetadataResponseTopic(error_code=refusal, name=topic.name or "", topic_id=topic.topic_id)
-            async for topic in context.turns.each(wanted)
+            async for topic in context.slicer.each(wanted)
         ]
         return MetadataResponse(error_code=refusal, topics=refused)
     if ids:
@@ -115,7 +115,7 @@ async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterabl
     """Describe each id once. Names are ignored if there are ids (KIP-516)."""
     topics = context.node.image.topics
     known, unknown = [], []
-    async for topic_id in context.turns.each(ids):
+    async for topic_id in context.slicer.each(ids):
         topic = topics.get(topic_id)
         if topic is None:
             unknown.append(MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=topic_id))
@@ -132,7 +132,7 @@ async def _topics_by_name(
     """The known topics, followed by an error for each unknown one."""
     topics = context.node.image.topics_by_name
     known, unknown = [], []
-    async for name in context.turns.each(names):
+    async for name in context.slicer.each(names):
         topic = topics.get(name)
         if topic is None:
             code = failed.get(name) or missing_topic(name).code
@@ -164,7 +164,7 @@ async def _known_topics(
     async def encode() -> EncodedResponse:
         response = await _respond(request, context, await _entries(context, topics))
         parts: list[bytes] = []
-        await node.turns.run(codec(MetadataResponse, context.api_version).encode_in_steps(response, parts))
+        await node.slicer.run(codec(MetadataResponse, context.api_version).encode_in_steps(response, parts))
         encoded = EncodedResponse(b"".join(parts))
         if image.applied_index == index:
             node.encoded_answers.keep(key, encoded)
@@ -177,7 +177,7 @@ async def _known_topics(
 async def _respond(request: MetadataRequest, context: Context, topics: list[MetadataResponseTopic]) -> MetadataResponse:
     addresses = node_addresses(context)
     if request.include_topic_authorized_operations:
-        topics = [_with_operations(topic) async for topic in context.turns.each(topics)]
+        topics = [_with_operations(topic) async for topic in context.slicer.each(topics)]
     return MetadataResponse(
         brokers=[
             MetadataResponseBroker(node_id=address.node_id, host=address.host, port=address.port, rack=address.rack)
@@ -209,7 +209,7 @@ async def _entries(context: Context, topics: Iterable[TopicImage]) -> list[Metad
     kept, image = context.node.metadata_entries, context.node.image
     index, placements = image.applied_index, Placements(image, context.only_broker())
     entries = []
-    async for topic in context.turns.each(topics):
+    async for topic in context.slicer.each(topics):
         entry = kept.get(topic.id)
         if entry is None:
             if image.applied_index != index:
@@ -244,11 +244,11 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     node = context.node
     wanted = [
         CreatableTopic(name=name, num_partitions=DEFAULT_COUNT, replication_factor=DEFAULT_COUNT)
-        async for name in context.turns.each(names)
+        async for name in context.slicer.each(names)
         if not is_internal(name) and name != METADATA_LOG_NAME
     ]
     commands, failed = await _plan(wanted, context)
-    outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.turns)
+    outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.slicer)
     await node.proposer.others_have_applied()
     for command, outcome in zip(commands, outcomes, strict=True):
         if isinstance(outcome, KafkaError) and not isinstance(outcome, TopicAlreadyExists):
@@ -266,7 +266,7 @@ async def _plan(wanted: list[CreatableTopic], context: Context) -> tuple[list[Cr
     planner = TopicPlanner(node.image, node.settings)
     commands: list[CreateTopic] = []
     failed: dict[str, ErrorCode] = {}
-    async for topic in context.turns.each(wanted):
+    async for topic in context.slicer.each(wanted):
         try:
             commands.append(planner.plan(topic, new_topic_id()))
         except KafkaError as error:

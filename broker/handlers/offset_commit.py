@@ -50,11 +50,11 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
     owner = _owner(request, context)
     response = OffsetCommitResponse()
     accepted: list[_Accepted] = []
-    async for wanted in context.turns.each(request.topics):
+    async for wanted in context.slicer.each(request.topics):
         topic, unknown = _find_topic(wanted, context)
         answered = OffsetCommitResponseTopic(name=wanted.name, topic_id=wanted.topic_id)
         response.topics.append(answered)
-        async for partition in context.turns.each(wanted.partitions):
+        async for partition in context.slicer.each(wanted.partitions):
             part = OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=unknown)
             answered.partitions.append(part)
             if topic is None:
@@ -76,7 +76,7 @@ async def _commit(request: OffsetCommitRequest, accepted: list[_Accepted], conte
         _fail(accepted, error)
         return
     under_way = []
-    async for batch in context.turns.each(batches(accepted, OFFSETS_PER_BATCH)):
+    async for batch in context.slicer.each(batches(accepted, OFFSETS_PER_BATCH)):
         stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
         try:
             committed = {each.key: each.offset for each in batch}

@@ -30,13 +30,13 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
     response = OffsetDeleteResponse()
     deletable = []
     parts = []
-    async for topic in context.turns.each(request.topics):
+    async for topic in context.slicer.each(request.topics):
         known = node.image.topics_by_name.get(topic.name)
         if known is not None and not topic.partitions:
             continue  # as in Kafka, a topic without partitions is reported only if it doesn't exist
         answered = OffsetDeleteResponseTopic(name=topic.name)
         response.topics.append(answered)
-        async for partition in context.turns.each(topic.partitions):
+        async for partition in context.slicer.each(topic.partitions):
             index = partition.partition_index
             part = OffsetDeleteResponsePartition(partition_index=index)
             answered.partitions.append(part)

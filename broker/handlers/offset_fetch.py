@@ -31,7 +31,7 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
     """Return -1 if a group has no offset. An unknown group isn't an error."""
     size = ResponseSize()
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
-        groups = context.turns.each(request.groups)
+        groups = context.slicer.each(request.groups)
         return OffsetFetchResponse(groups=[await _group(wanted, context, size) async for wanted in groups])
     return await _only_group(request, context, size)
 
@@ -42,13 +42,13 @@ async def _only_group(request: OffsetFetchRequest, context: Context, size: Respo
         names = [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
     found = await _group(OffsetFetchRequestGroup(group_id=request.group_id, topics=names), context, size)
     if not found.error_code:
-        topics = [await _old_topic(topic, context) async for topic in context.turns.each(found.topics)]
+        topics = [await _old_topic(topic, context) async for topic in context.slicer.each(found.topics)]
         return OffsetFetchResponse(topics=topics)
     if context.api_version >= FIRST_VERSION_WITH_ERROR:
         return OffsetFetchResponse(error_code=found.error_code)
     failed = [
         await _old_topic(await _answered(topic, context, {}, found.error_code), context)
-        async for topic in context.turns.each(names or ())
+        async for topic in context.slicer.each(names or ())
     ]
     return OffsetFetchResponse(topics=failed)
 
@@ -59,7 +59,7 @@ async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: Respon
         size.check()
         offsets = context.node.groups().committed.of(wanted.group_id)
         topics = _all_of(offsets, context) if wanted.topics is None else wanted.topics
-        async for topic in size.each(topics, context.turns):
+        async for topic in size.each(topics, context.slicer):
             answered = await _answered(topic, context, offsets)
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
             answer.topics.append(answered)
@@ -97,7 +97,7 @@ async def _answered(
         topic_id=wanted.topic_id,
         partitions=[
             _partition(index, held.get(index, NOTHING), error_code)
-            async for index in context.turns.each(wanted.partition_indexes)
+            async for index in context.slicer.each(wanted.partition_indexes)
         ],
     )
 
@@ -123,6 +123,6 @@ async def _old_topic(topic: OffsetFetchResponseTopics, context: Context) -> Offs
                 metadata=part.metadata,
                 error_code=part.error_code,
             )
-            async for part in context.turns.each(topic.partitions)
+            async for part in context.slicer.each(topic.partitions)
         ],
     )

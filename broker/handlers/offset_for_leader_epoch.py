@@ -20,16 +20,16 @@ async def offset_for_leader_epoch(
     request: OffsetForLeaderEpochRequest, context: Context
 ) -> OffsetForLeaderEpochResponse:
     """Answer each partition in the request's order, including duplicates."""
-    turns = context.turns
+    slicer = context.slicer
     return OffsetForLeaderEpochResponse(
         topics=[
             OffsetForLeaderTopicResult(
                 topic=topic.topic,
                 partitions=[
-                    await _answer(topic.topic, wanted, context) async for wanted in turns.each(topic.partitions)
+                    await _answer(topic.topic, wanted, context) async for wanted in slicer.each(topic.partitions)
                 ],
             )
-            async for topic in turns.each(request.topics)
+            async for topic in slicer.each(request.topics)
         ]
     )
 

@@ -85,7 +85,7 @@ def produce(request: ProduceRequest, context: Context) -> Any:
 async def produce_in_turns(request: ProduceRequest, context: Context) -> Any:
     """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files."""
     answer = ProduceAnswer(request.acks, context)
-    await context.turns.run(append_each(request, answer, context))
+    await context.slicer.run(append_each(request, answer, context))
     return answer.outcome(request.timeout_ms)
 
 

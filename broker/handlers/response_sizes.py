@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import TypeVar
 
 from walrusmq.protocol.errors import InvalidRequest
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 #: The limit on strings and bytes in a response: less than the 100 MB that librdkafka accepts by default
 #: (receive.message.max.bytes).
@@ -32,12 +32,12 @@ class ResponseSize:
         self._structs = 0
         self._size_bytes = 0
 
-    async def each(self, things: Iterable[T], turns: Turns) -> AsyncIterator[T]:
-        """Like `Turns.each`. Once the response is large, this also waits until no other large one is being built."""
-        async for thing in turns.each(things):
+    async def each(self, things: Iterable[T], slicer: TimeSlicer) -> AsyncIterator[T]:
+        """Like `TimeSlicer.each`. Once the response is large, this also waits until no other large one is being built."""
+        async for thing in slicer.each(things):
             yield thing
             if self._structs > LARGE_ANSWER_STRUCTS or self._size_bytes > LARGE_ANSWER_BYTES:
-                await turns.large_response.acquire()
+                await slicer.large_response.acquire()
 
     def grow(self, structs: int, size_bytes: int) -> None:
         """Count structs and their text bytes, before they are built.

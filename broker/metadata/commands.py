@@ -18,7 +18,7 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, Un
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Int8, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
-from walrusmq.runtime.time_slicer import Steps, at_once
+from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 FIRST_FEATURE_LEVEL = 1
 FEATURE_LEVEL = 2
@@ -329,7 +329,7 @@ def encode_command(command: Command, feature_level: int = FIRST_FEATURE_LEVEL) -
 
     Raises UnsupportedVersion if there is none, UnencodableMessage for values that its fields can't hold.
     """
-    return at_once(encode_command_in_steps(command, feature_level))
+    return run_to_end(encode_command_in_steps(command, feature_level))
 
 
 def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes]:
@@ -350,7 +350,7 @@ def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes
 
 def decode_command(payload: bytes, feature_level: int = FEATURE_LEVEL) -> Command:
     """Read a command. Raises UnreadableCommand for one that isn't known at this feature level."""
-    return at_once(decode_command_in_steps(payload, feature_level))
+    return run_to_end(decode_command_in_steps(payload, feature_level))
 
 
 def decode_command_in_steps(payload: bytes, feature_level: int = FEATURE_LEVEL) -> Steps[Command]:

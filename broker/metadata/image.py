@@ -67,7 +67,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from walrusmq.runtime.time_slicer import Steps, at_once
+from walrusmq.runtime.time_slicer import Steps, run_to_end
 from walrusmq.segments.facts import OpenSegment, SealedSegment, place_of
 
 __all__ = [
@@ -171,12 +171,12 @@ class ClusterImage:
         A command that can't be read is refused like any other that doesn't fit. This version knows all commands of the
         cluster's feature level, so every other version refuses it too, and all nodes keep the same image.
         """
-        return at_once(self._apply_in_steps(index, payload))
+        return run_to_end(self._apply_in_steps(index, payload))
 
     def begin_entry(self, index: int, term: int, payload: bytes) -> Any:
         """Like `apply_entry`, for the event loop. For a long command it returns steps, which the caller must run."""
         steps = self._apply_in_steps(index, payload)
-        return steps if len(payload) >= LONG_COMMAND_BYTES else at_once(steps)
+        return steps if len(payload) >= LONG_COMMAND_BYTES else run_to_end(steps)
 
     def _apply_in_steps(self, index: int, payload: bytes) -> Steps[Any]:
         if self.feature_level > FEATURE_LEVEL:
@@ -196,7 +196,7 @@ class ClusterImage:
         RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the segment's new facts, or None
         if it has left the chain; MoveSegment the segment's new facts; AllocateProducerIds the first id; else None.
         """
-        return at_once(self._applying(index, command))
+        return run_to_end(self._applying(index, command))
 
     def _applying(self, index: int, command: Command) -> Steps[Any]:
         """An applier may work in steps, as long as only its last one changes the image."""
@@ -219,7 +219,7 @@ class ClusterImage:
 
     def snapshot(self) -> bytes:
         """The image as bytes, the same on all nodes that have applied the same commands."""
-        return at_once(self.snapshot_in_steps())
+        return run_to_end(self.snapshot_in_steps())
 
     def snapshot_in_steps(self) -> Steps[bytes]:
         """Like `snapshot`, in steps. No command may be applied meanwhile."""
@@ -234,7 +234,7 @@ class ClusterImage:
 
     def load(self, snapshot: bytes) -> None:
         """Replace this image's contents with a snapshot, keeping the subscribers. Raises UnreadableSnapshot."""
-        at_once(self.load_in_steps(snapshot))
+        run_to_end(self.load_in_steps(snapshot))
 
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
         """Like `load`, in steps. The image is unchanged until the last step."""

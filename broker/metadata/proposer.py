@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.commands import encode_command_in_steps
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
-from walrusmq.runtime.time_slicer import Turns, batches
+from walrusmq.runtime.time_slicer import TimeSlicer, batches
 
 #: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
 COMMANDS_PER_TURN = 50
@@ -27,10 +27,12 @@ class Proposer:
     log: MetadataLog
     """Set once it is open, before anything is proposed."""
 
-    def __init__(self, image: ClusterImage, turns: Turns, others_have_applied: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
+    ) -> None:
         self.others_have_applied = others_have_applied
         self._image = image
-        self._turns = turns
+        self._slicer = slicer
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
 
     @property
@@ -43,7 +45,7 @@ class Proposer:
 
         Raises the KafkaError with which the image refused it, or one that says that its outcome is unknown.
         """
-        payload = await self._turns.run(encode_command_in_steps(command, self._image.feature_level))
+        payload = await self._slicer.run(encode_command_in_steps(command, self._image.feature_level))
         return await self.log.propose(payload)
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
@@ -56,7 +58,7 @@ class Proposer:
 
 
 async def propose_each(
-    propose: Callable[[Any], Coroutine[Any, Any, Any]], commands: Sequence[Any], timeout_ms: int, turns: Turns
+    propose: Callable[[Any], Coroutine[Any, Any, Any]], commands: Sequence[Any], timeout_ms: int, slicer: TimeSlicer
 ) -> list[Any]:
     """Propose all, without waiting for outcomes in between. They keep their order, except for very large topics.
 
@@ -70,13 +72,13 @@ async def propose_each(
     tasks: list[asyncio.Task[Any]] = []
     for batch in batches(commands, COMMANDS_PER_TURN):
         if tasks:
-            await turns.next()
+            await slicer.next()
         tasks += [loop.create_task(propose(command)) for command in batch]
-    async for batch_of_tasks in turns.each(batches(tasks, COMMANDS_PER_TURN)):
+    async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_TURN)):
         for task in batch_of_tasks:
             task.add_done_callback(_note_error)
         await asyncio.wait(batch_of_tasks, timeout=max(0.0, until_s - loop.time()))
-    return [_outcome(task) async for task in turns.each(tasks)]
+    return [_outcome(task) async for task in slicer.each(tasks)]
 
 
 def _outcome(task: asyncio.Task[Any]) -> Any:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 if TYPE_CHECKING:
     from walrusmq.metrics import Metrics
@@ -51,7 +51,7 @@ class MetricsPage:
         self._metrics = metrics
         self._exporter: Exporter | None = None
         self._scrapes = SharedWork()
-        self._turns = Turns()
+        self._slicer = TimeSlicer()
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         accept = request.headers.get("accept", "")
@@ -67,7 +67,7 @@ class MetricsPage:
         if self._before_scrape is not None:
             await self._before_scrape()
         pieces, content_type = exporter.render(accept)
-        body = b"".join([piece async for piece in self._turns.each(pieces)])
+        body = b"".join([piece async for piece in self._slicer.each(pieces)])
         return HttpResponse(200, body, content_type)
 
 

@@ -103,7 +103,7 @@ class HttpPort:
         if self._census is None:
             self._census = Census(self._services, self._coordinator)
             self._tracer.start_sampling()
-        await self._services.turns.run(self._census.take())
+        await self._services.slicer.run(self._census.take())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
         if self._overview is None:

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.lag import Lag
     from walrusmq.broker.settings import Settings
     from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
-    from walrusmq.runtime.time_slicer import Steps, Turns
+    from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 NUMERIC_CONFIGS = ("retention.ms", "retention.bytes", "segment.bytes")
@@ -66,14 +66,14 @@ class KafkaMetrics:
         self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
         self._left_out = dict.fromkeys(self._room, 0)
 
-    async def render(self, turns: Turns) -> bytes:
+    async def render(self, slicer: TimeSlicer) -> bytes:
         """The page, in Prometheus' text format."""
         nodes = self._image.live_nodes
         self._add(BROKERS, "", len(nodes))
         for node in nodes:
             for address in advertised_addresses(node):
                 self._add(BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
-        await turns.run(self._add_all())
+        await slicer.run(self._add_all())
         self._left_out["groups"] = sum(told.groups_left_out for told in self._activity.nodes.values())
         for kind, count in self._left_out.items():
             self._add(LEFT_OUT, f'kind="{kind}"', count)

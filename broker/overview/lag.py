@@ -54,7 +54,7 @@ class LagWatch:
         now_ms = self._node.clock.now_ms()
         self._behind &= {(lag.group, lag.topic) for lag in unread}
         lags = []
-        async for lag, places in self._node.turns.each(unread.items()):
+        async for lag, places in self._node.slicer.each(unread.items()):
             known = [times[place] for place in places if place in times]
             if known or not lag.records:
                 lags.append(lag._replace(seconds=max(0, now_ms - min(known, default=now_ms)) / 1000))
@@ -65,7 +65,7 @@ class LagWatch:
         unread: dict[Lag, list[RecordPlace]] = {}
         room = MAX_TIMED_RECORDS
         read_topics = [(group, committed) for group in activity.groups() for committed in group.committed]
-        async for group, committed in self._node.turns.each(read_topics):
+        async for group, committed in self._node.slicer.each(read_topics):
             topic = self._node.image.topics_by_name.get(committed.topic)
             if topic is None:
                 continue  # it has just been deleted

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
     from walrusmq.broker.overview.lag import Lag, LagWatch
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.overview")
 
@@ -62,7 +62,7 @@ class LivePicture:
         settings: Settings,
         activity: ClusterActivity,
         lag: LagWatch,
-        turns: Turns,
+        slicer: TimeSlicer,
         controller: Callable[[], int],
     ) -> None:
         """``controller`` gives the node id of the controller that is known here."""
@@ -72,7 +72,7 @@ class LivePicture:
         self._activity = activity
         self._lag = lag
         self._lags: list[Lag] = []
-        self._turns = turns
+        self._slicer = slicer
         self._controller = controller
         self.viewers = 0
         self._number = 0
@@ -180,7 +180,7 @@ class LivePicture:
     async def _whole(self) -> bytes:
         """The whole picture. Its topics are put together one by one, since there may be thousands."""
         topics = []
-        async for topic_id in self._turns.each(list(self._shown)):
+        async for topic_id in self._slicer.each(list(self._shown)):
             topic = self._topic_shown(topic_id)
             if topic is not None:
                 shown = topic_json(topic, self._activity, self._settings)

@@ -53,7 +53,7 @@ class OwnActivity:
         self._led = node.led
         self._store = node.store
         self._listener = listener
-        self._turns = node.turns
+        self._slicer = node.slicer
         self._coordinator = coordinator
         self._unready = unready
         self._warnings = warnings
@@ -86,7 +86,7 @@ class OwnActivity:
             bytes_sent=metrics.bytes_sent,
             connections=len(self._listener.connections),
         )
-        async for partitions in self._turns.each(list(self._led.by_id.values())):
+        async for partitions in self._slicer.each(list(self._led.by_id.values())):
             _add_partitions(described.partitions, partitions)
         await self._add_groups(described)
         return described
@@ -96,7 +96,7 @@ class OwnActivity:
         if coordinator is None or coordinator.is_loading:
             return
         groups, room = list(coordinator.groups()), MAX_GROUP_OFFSETS
-        async for group in self._turns.each(groups):
+        async for group in self._slicer.each(groups):
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:

@@ -60,7 +60,7 @@ class OverviewPages:
 
         self._lag = LagWatch(node)
         self._picture = LivePicture(
-            node.me, node.image, node.settings, new_activity(), self._lag, node.turns, lambda: node.proposer.log.leader
+            node.me, node.image, node.settings, new_activity(), self._lag, node.slicer, lambda: node.proposer.log.leader
         )
         self._scraped = new_activity()
         """Scrapes poll separately, because the picture tracks changes since its own last poll."""
@@ -97,7 +97,7 @@ class OverviewPages:
     async def _kafka_metrics(self) -> HttpResponse:
         await self._scraped.refresh()
         metrics = KafkaMetrics(self._image, self._scraped, await self._lag.measure(self._scraped), self._node.settings)
-        return HttpResponse(200, await metrics.render(self._node.turns), CONTENT_TYPE)
+        return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest) -> HttpResponse:
         if not may_read(request):

@@ -34,7 +34,7 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
     response = DescribeRecordTimesResponse()
     held_reads = 0
     places = zip(request.topic_ids, request.indexes, request.offsets, strict=False)
-    async for topic_id, index, offset in node.turns.each(places):
+    async for topic_id, index, offset in node.slicer.each(places):
         timestamp = UNKNOWN_TIME
         topic = node.image.topics.get(topic_id)
         if topic is not None and 0 <= index < len(topic.partitions):

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.cleaner")
@@ -37,13 +37,18 @@ class Colocation:
     """Checks for segments to send every ``log.cleaner.backoff.ms``."""
 
     def __init__(
-        self, me: Identity, settings: Settings, image: ClusterImage, turns: Turns, copies: Callable[[], SegmentCopies]
+        self,
+        me: Identity,
+        settings: Settings,
+        image: ClusterImage,
+        slicer: TimeSlicer,
+        copies: Callable[[], SegmentCopies],
     ) -> None:
         """``copies`` is called when there is something to send."""
         self._me = me
         self._settings = settings
         self._image = image
-        self._turns = turns
+        self._slicer = slicer
         self._copies = copies
         self._tasks = Tasks(logger)
         self._problem = ""
@@ -73,10 +78,10 @@ class Colocation:
                     logger.exception("couldn't check which segments other nodes need; retrying at the next interval")
 
     async def _look(self) -> None:
-        async for topic in self._turns.each(list(self._image.topics.values())):
+        async for topic in self._slicer.each(list(self._image.topics.values())):
             if not is_compacted(topic, self._settings):
                 continue
-            async for index in self._turns.each(range(len(topic.partitions))):
+            async for index in self._slicer.each(range(len(topic.partitions))):
                 await self._send(topic, index, topic.partitions[index])
 
     async def _send(self, topic: TopicImage, index: int, partition: PartitionImage) -> None:

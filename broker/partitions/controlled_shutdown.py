@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.partitions.hand_overs import PASS_ON_S
-from walrusmq.runtime.time_slicer import Turns, batches
+from walrusmq.runtime.time_slicer import TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.partitions.colocation import Colocation
@@ -25,10 +25,15 @@ REDIRECT_S = PASS_ON_S + 0.05
 
 
 async def move_active_partitions(
-    led: LedPartitions, rollovers: Rollovers, colocation: Colocation, store: SegmentStore, turns: Turns, now_ms: int
+    led: LedPartitions,
+    rollovers: Rollovers,
+    colocation: Colocation,
+    store: SegmentStore,
+    slicer: TimeSlicer,
+    now_ms: int,
 ) -> None:
     """Move the active partitions to other nodes, where possible."""
-    in_use = [each async for each in turns.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
+    in_use = [each async for each in slicer.each(led) if _may_move(each) and _is_in_use(each, store, now_ms)]
     if not in_use:
         return
     until_s = asyncio.get_running_loop().time() + ROLLOVERS_S

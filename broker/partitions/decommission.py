@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.consensus.transport.hello import Peer
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -36,14 +36,14 @@ class Decommission:
 
     def __init__(
         self, me: Identity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, copies: SegmentCopies,
-        turns: Turns,
+        slicer: TimeSlicer,
     ) -> None:  # fmt: skip
         self._me = me
         self._image = image
         self._led = led
         self._rollovers = rollovers
         self._copies = copies
-        self._turns = turns
+        self._slicer = slicer
         self._until_s = 0.0
         self._task: asyncio.Task[None] | None = None
         self._problem: str | None = None
@@ -64,7 +64,7 @@ class Decommission:
             logger.info("this node is leaving the cluster: handing over its partitions and segments")
             self._task = asyncio.get_running_loop().create_task(self._run(), name="decommissioning this node")
         left = EmptyNodeResponse(problem=self._problem)
-        async for _, _, partition in self._turns.each(list(self._image.partitions())):
+        async for _, _, partition in self._slicer.each(list(self._image.partitions())):
             left.partitions_led += partition.open.leader == self._me.node_id
             for facts in partition.sealed:
                 if self._me.node_id in facts.members:
@@ -92,7 +92,7 @@ class Decommission:
     async def _move_sealed(self) -> None:
         """Copy the sealed segments of all partitions that others now lead."""
         me = self._me.node_id
-        async for topic, index, partition in self._turns.each(list(self._image.partitions())):
+        async for topic, index, partition in self._slicer.each(list(self._image.partitions())):
             if partition.open.leader == me:
                 continue
             for facts in [facts for facts in partition.sealed if me in facts.members]:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.append_queue import AppendQueue, Done
     from walrusmq.segments.facts import OpenSegment, SealedSegment
     from walrusmq.segments.log_config import LogConfig
@@ -66,7 +66,7 @@ class LedPartitions:
     """
 
     __slots__ = (
-        "_configs", "_hand_overs", "_image", "_me", "_rollovers", "_settings", "_store", "_tasks", "_turns", "by_id",
+        "_configs", "_hand_overs", "_image", "_me", "_rollovers", "_settings", "_store", "_tasks", "_slicer", "by_id",
         "by_name", "is_starting", "traffic",
     )  # fmt: skip
 
@@ -77,7 +77,7 @@ class LedPartitions:
         settings: Settings,
         store: SegmentStore,
         rollovers: Rollovers,
-        turns: Turns,
+        slicer: TimeSlicer,
         hand_overs: HandOvers,
     ) -> None:
         self._me = me
@@ -86,7 +86,7 @@ class LedPartitions:
         self._store = store
         self._rollovers = rollovers
         self._hand_overs = hand_overs
-        self._turns = turns
+        self._slicer = slicer
         self._tasks = Tasks(logger)
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
@@ -291,7 +291,7 @@ class LedPartitions:
             self._tasks.run(self._in_turns(partitions[PARTITIONS_AT_ONCE:], do), name)
 
     async def _in_turns(self, partitions: list[T], do: Callable[[T], None]) -> None:
-        async for partition in self._turns.each(partitions):
+        async for partition in self._slicer.each(partitions):
             do(partition)
 
     def _named_by(self, command: RolloverSegment | MoveLogStart | CompactSegment | MoveSegment) -> Partition | None:

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 class Held(NamedTuple):
@@ -37,10 +37,10 @@ def held_of(topic: TopicImage, index: int, led: LedPartitions) -> Held | None:
     return Held(entries, size_bytes)
 
 
-async def holdings(image: ClusterImage, led: LedPartitions, turns: Turns) -> Held:
+async def holdings(image: ClusterImage, led: LedPartitions, slicer: TimeSlicer) -> Held:
     """What this node holds of all partitions."""
     entries = size_bytes = 0
-    async for held in turns.each(_each(image, led)):
+    async for held in slicer.each(_each(image, led)):
         if held is not None:
             entries += held.entries
             size_bytes += held.size_bytes

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
     from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -27,13 +27,18 @@ class Rebalancing:
     """Exists on every node. On a cluster's controller, it checks the balance every ``monitor.check.ms``."""
 
     def __init__(
-        self, settings: Settings, image: ClusterImage, proposer: Proposer, requested: RequestedRollovers, turns: Turns
+        self,
+        settings: Settings,
+        image: ClusterImage,
+        proposer: Proposer,
+        requested: RequestedRollovers,
+        slicer: TimeSlicer,
     ) -> None:
         self._settings = settings
         self._image = image
         self._proposer = proposer
         self._requested = requested
-        self._turns = turns
+        self._slicer = slicer
         self._balance: Balance | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -64,7 +69,7 @@ class Rebalancing:
             from walrusmq.broker.metadata.balance import Balance
 
             self._balance = Balance()
-        moves = await self._turns.run(self._balance.look(self._image, self._settings))
+        moves = await self._slicer.run(self._balance.look(self._image, self._settings))
         if moves:
             logger.info("nodes have joined or left: balancing the leaders (partitions to move: %d)", len(moves))
             await self._move(self._balance, moves)

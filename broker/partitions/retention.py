@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.metrics import Metrics
     from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.retention")
@@ -72,20 +72,26 @@ class Retention:
     """Applies retention to the partitions that this node leads. The `Monitor` calls it periodically."""
 
     def __init__(
-        self, clock: Clock, proposer: Proposer, led: LedPartitions, rollovers: Rollovers, metrics: Metrics, turns: Turns
+        self,
+        clock: Clock,
+        proposer: Proposer,
+        led: LedPartitions,
+        rollovers: Rollovers,
+        metrics: Metrics,
+        slicer: TimeSlicer,
     ) -> None:
         self._clock = clock
         self._proposer = proposer
         self._led = led
         self._rollovers = rollovers
         self._metrics = metrics
-        self._turns = turns
+        self._slicer = slicer
 
     async def apply(self) -> None:
         """Drop the segments that are past retention. A partition that fails is logged, and affects no other."""
         now_ms = self._clock.now_ms()
         unreachable: set[tuple[int, ...]] = set()
-        async for partition in self._turns.each(self._led):
+        async for partition in self._slicer.each(self._led):
             try:
                 if not partition.is_gone:
                     await self._retain(partition, now_ms, _FileTimes(partition, now_ms, unreachable))

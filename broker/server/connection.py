@@ -69,7 +69,7 @@ class Listening(Protocol):
     def closed(self, connection: Connection) -> None: ...
     def send_soon(self, connection: Connection) -> None: ...
     def check_unread_soon(self) -> None: ...
-    def in_turn(self, go_on: Callable[[], None]) -> None: ...
+    def schedule(self, resume: Callable[[], None]) -> None: ...
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -214,7 +214,7 @@ class Connection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self.outgoing.is_paused = False
         self.outgoing.pump()
-        self.go_on()
+        self.resume()
 
     def _take(self, view: memoryview, end: int, *, has_turn: bool = False) -> None:
         """Handle each whole frame in ``view[:end]``, and keep the rest.
@@ -238,9 +238,9 @@ class Connection(asyncio.BufferedProtocol):
             if position:
                 began_s = began_s or self.last_request_at
                 if self.last_request_at - began_s > self._listener.turn_s:
-                    outgoing.go_on_next_turn()
+                    outgoing.resume_later()
             elif frame_end < end and not (self._listener.turn_s or has_turn):
-                outgoing.go_on_next_turn()
+                outgoing.resume_later()
             is_busy = outgoing.slots or outgoing.is_paused or outgoing.is_turn_due or len(parts) >= FLUSH_AT_PARTS
             if is_busy and not self._may_handle(view, position + PREFIX_BYTES):
                 self._stash(view[position:end])
@@ -385,7 +385,7 @@ class Connection(asyncio.BufferedProtocol):
             self._is_reading = True
             self._transport.resume_reading()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Handle the waiting requests that can begin now."""
         if self._is_parsing or self._is_ending or self._backlog is None:
             return
@@ -404,11 +404,11 @@ class Connection(asyncio.BufferedProtocol):
         if self.outgoing.parts:
             self._listener.send_soon(self)
         if self._backlog is not None:
-            self.in_turn(self.go_on)
+            self.schedule(self.resume)
 
-    def in_turn(self, go_on: Callable[[], None]) -> None:
+    def schedule(self, resume: Callable[[], None]) -> None:
         """Call this back after others have had their turn."""
-        self._listener.in_turn(go_on)
+        self._listener.schedule(resume)
 
     def close_in_turn(self, slot: Slot | None) -> None:
         """Close the connection once all earlier answers have been sent. Nothing more is read."""

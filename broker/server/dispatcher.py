@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.response_writer import Slot
     from walrusmq.metrics.counters import Metrics
     from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import Turns
+    from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.dispatcher")
 
@@ -57,7 +57,7 @@ class Dispatcher:
 
     __slots__ = (
         "_metrics", "_modules", "_monotonic", "_new_context", "_new_route", "_request_counts", "_routes", "_tasks",
-        "_turns",
+        "_slicer",
     )  # fmt: skip
 
     def __init__(
@@ -66,7 +66,7 @@ class Dispatcher:
         new_context: NewContext,
         clock: Clock,
         metrics: Metrics,
-        turns: Turns,
+        slicer: TimeSlicer,
         new_route: NewRoute = Route,
     ) -> None:
         """``modules`` maps the key of each API to the name of the module that handles it."""
@@ -76,7 +76,7 @@ class Dispatcher:
         self._monotonic = clock.monotonic
         self._metrics = metrics
         self._request_counts = metrics.requests
-        self._turns = turns
+        self._slicer = slicer
         self._routes: dict[int, Route] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -237,9 +237,9 @@ class Dispatcher:
 
     async def _encode_in_turns(self, route: Route, correlation_id: int, response: Any) -> list[Any]:
         if route.counts_errors:
-            await self._turns.run(errors_counted(response, route.api_key, self._metrics))
+            await self._slicer.run(errors_counted(response, route.api_key, self._metrics))
         parts: list[Any] = [b""]
-        await self._turns.run(codec(route.response, route.version).encode_in_steps(response, parts))
+        await self._slicer.run(codec(route.response, route.version).encode_in_steps(response, parts))
         return _with_header(parts, route, correlation_id)
 
     def _serve_long(
@@ -260,7 +260,7 @@ class Dispatcher:
             try:
                 try:
                     steps = codec(route.request, route.version).decode_in_steps(kept, position)
-                    request, _ = await self._turns.run(elements.counting(steps))
+                    request, _ = await self._slicer.run(elements.counting(steps))
                 except MalformedMessage as error:
                     connection.refuse(_malformed(route, error), slot)
                     return NO_ANSWER
@@ -297,9 +297,9 @@ class Dispatcher:
                 connection.close_in_turn(slot)
                 return
             outcome = task.result()
-            if task is self._turns.large_response.holder and type(outcome) is route.response:
+            if task is self._slicer.large_response.holder and type(outcome) is route.response:
                 encoding = self._encode_in_turns(route, correlation_id, outcome)
-                self._turns.large_response.pass_to(self._run(connection, slot, route, correlation_id, encoding))
+                self._slicer.large_response.pass_to(self._run(connection, slot, route, correlation_id, encoding))
                 return
             if type(outcome) is Deferred and route.is_produce:
                 connection.outgoing.let_produce_follow()

@@ -174,7 +174,7 @@ class Listener:
             self._is_empty.set()
         self.memory.resume()
 
-    def in_turn(self, go_on: Callable[[], None]) -> None:
+    def schedule(self, resume: Callable[[], None]) -> None:
         """Resume a busy connection in a later loop iteration. One is resumed per iteration, in arrival order.
 
         However many are busy, a turn stays short. Meanwhile the others handle a request or two at a time.
@@ -182,15 +182,15 @@ class Listener:
         if not self._busy:
             self.turn_s = 0.0
             self.loop.call_soon(self._next_in_turn)
-        self._busy.append(go_on)
+        self._busy.append(resume)
 
     def _next_in_turn(self) -> None:
-        go_on = self._busy.popleft()
+        resume = self._busy.popleft()
         if self._busy:
             self.loop.call_soon(self._next_in_turn)
         else:
             self.turn_s = MAX_TURN_S
-        go_on()
+        resume()
 
     def send_soon(self, connection: Connection) -> None:
         """Send the answers of a connection: now if it is the only busy one, else together with those of the others.

@@ -41,11 +41,11 @@ class Client(Protocol):
         """Called when responses that were blocking others are ready."""
         ...
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Handle the next requests."""
         ...
 
-    def in_turn(self, go_on: Callable[[], None]) -> None:
+    def schedule(self, resume: Callable[[], None]) -> None:
         """Call this back after others have had their turn."""
         ...
 
@@ -235,7 +235,7 @@ class ResponseWriter:
             else:
                 budget -= self._send_small_pieces()
             if budget <= 0 and outgoing:
-                self.go_on_next_turn()
+                self.resume_later()
                 break
         if self.traces is not None:
             self.traces.note_sent()
@@ -323,16 +323,16 @@ class ResponseWriter:
             self.parts.popleft()
             region.handle.unpin()
 
-    def go_on_next_turn(self) -> None:
+    def resume_later(self) -> None:
         """Send the rest and handle the next requests after others have had their turn."""
         if not self.is_turn_due:
             self.is_turn_due = True
-            self._client.in_turn(self._next_turn)
+            self._client.schedule(self._next_turn)
 
     def _next_turn(self) -> None:
         self.is_turn_due = False
         self.pump()
-        self._client.go_on()
+        self._client.resume()
 
     def _sending_failed(self, error: OSError) -> None:
         if isinstance(error, ConnectionError):  # the client has disconnected, which isn't worth logging

@@ -154,7 +154,7 @@ class AcceptedConnection(FramedConnection):
         if not task.cancelled() and (error := task.exception()) is not None:
             logger.error("failed to answer a request of %s", self.peer_address, exc_info=error)
             self.abort()
-        self.go_on()
+        self.resume()
 
     def _answer(self, api: InternalApi, correlation_id: int, answer: Any) -> None:
         assert self.peer is not None

@@ -40,7 +40,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         raise NotImplementedError
 
     def may_go_on(self) -> bool:
-        """Whether the next frame may be handled now. If not, call ``go_on`` later."""
+        """Whether the next frame may be handled now. If not, call ``resume`` later."""
         return True
 
     def malformed(self, error: MalformedMessage) -> None:
@@ -72,16 +72,16 @@ class FramedConnection(asyncio.BufferedProtocol):
     def buffer_updated(self, count: int) -> None:
         self._counters.bytes_received += count
         self._frames = self._reader.received(count)
-        self.go_on()
+        self.resume()
 
     def pause_writing(self) -> None:
         self._is_write_paused = True
 
     def resume_writing(self) -> None:
         self._is_write_paused = False
-        self.go_on()
+        self.resume()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Handle the received frames, then resume reading."""
         frames = self._frames
         if frames is None or self.is_closing:

@@ -32,7 +32,7 @@ from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest
-from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.time_slicer import run_to_end
 
 NEW_TOPIC_ID = bytes(range(16))
 
@@ -49,7 +49,7 @@ class Elsewhere:
 
     def hand_over(self) -> None:
         """Load this image into the node, like a snapshot of the metadata log."""
-        at_once(self._node._load_image(self.image.snapshot()))
+        run_to_end(self._node._load_image(self.image.snapshot()))
 
 
 def run(tmp_path: Path, scenario: Callable[[Node, Wire], Awaitable[None]], **settings: Any) -> None:

@@ -137,10 +137,10 @@ def test_members_resume_within_a_session_and_commits_are_exact(
 def test_aiokafka_members_resume_after_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker, partitions=PARTITIONS)
-    asyncio.run(go_on(broker, topic))
+    asyncio.run(resume(broker, topic))
 
 
-async def go_on(broker: BrokerProcess, topic: str) -> None:
+async def resume(broker: BrokerProcess, topic: str) -> None:
     loop = asyncio.get_running_loop()
     seen: list[int] = []
 

@@ -276,7 +276,7 @@ def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
 def test_an_exception_in_a_callback_stops_the_log_and_is_reported() -> None:
     async def scenario(group: LogGroup) -> None:
         log = group.logs[1]
-        log._on_turn = lambda now_s: 1 // 0  # type: ignore[assignment, return-value]
+        log._on_change = lambda now_s: 1 // 0  # type: ignore[assignment, return-value]
         (answer,) = await outcomes([log.propose(b"a")])
         assert type(answer) in (ProposalUncertain, LogNotRunning)
         assert [type(failure) for failure in group.failures] == [ZeroDivisionError]

@@ -8,25 +8,25 @@ from itertools import count
 
 import pytest
 
-from walrusmq.runtime import time_slicer as turns
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime import time_slicer
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 @pytest.fixture(autouse=True)
 def _each_step_takes_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     seconds = count()
-    monkeypatch.setattr(turns, "perf_counter", lambda: next(seconds))
+    monkeypatch.setattr(time_slicer, "perf_counter", lambda: next(seconds))
 
 
 def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
     done: list[str] = []
 
-    async def work(name: str, shared: Turns) -> None:
+    async def work(name: str, shared: TimeSlicer) -> None:
         async for number in shared.each(range(3)):
             done.append(f"{name}{number}")
 
     async def scenario() -> None:
-        shared = Turns()
+        shared = TimeSlicer()
         everything = asyncio.gather(*(work(name, shared) for name in "abc"))
         while not everything.done():
             before = len(done)
@@ -39,7 +39,7 @@ def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
 
 def test_cancelled_work_does_not_block_other_work() -> None:
     async def scenario() -> None:
-        shared = Turns()
+        shared = TimeSlicer()
         given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
         await asyncio.sleep(0)
         given_up.cancel()
@@ -55,4 +55,4 @@ def test_a_generator_runs_to_completion_and_returns_its_result() -> None:
         yield
         return "result"
 
-    assert asyncio.run(Turns().run(steps())) == "result"
+    assert asyncio.run(TimeSlicer().run(steps())) == "result"

@@ -85,7 +85,7 @@ class Faults:
         self._world.network.mend()
         for node in self._world.nodes.values():
             node.disk.mend()
-            node.go_on()
+            node.resume()
             if not node.is_up and node.node_id not in self._world.retired:
                 node.start()
 
@@ -152,11 +152,11 @@ class Faults:
         for disk in held:
             disk.wear = STANDING_DISK
 
-        def go_on() -> None:
+        def resume() -> None:
             for disk in held:
                 disk.wear = self._plan.wear
 
-        self._later(STORM_US, go_on)
+        self._later(STORM_US, resume)
 
     def _cut_off(self) -> None:
         self._isolate(self._any_node())

@@ -97,11 +97,11 @@ class SimulatedNode:
 
         def end() -> None:
             if self.starts == start:
-                self.go_on()
+                self.resume()
 
         self._events.after(for_us, end)
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume the process if it is stalled."""
         if not self.is_stalled:
             return

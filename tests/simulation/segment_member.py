@@ -111,12 +111,12 @@ class SegmentMember:
         store: Any = self.store
         cluster = self.image.cluster
         rollovers = Rollovers(self.me, cluster, parts, parts, self.store.appends, self.ask)
-        turns: Any = None  # only needed for hundreds of partitions
+        slicer: Any = None  # only needed for hundreds of partitions
         clock: Any = SimpleNamespace(now_ms=store.now_ms, monotonic=node.clock.now_s)
         earlier = EarlierBatches(cluster, SETTINGS, clock, self.ask)
         store.appends.look_for_earlier = earlier.look_for
         hand_overs = self.hand_overs_type(self.ask, earlier, max_unanswered=1)
-        self.led = LedPartitions(self.me, cluster, SETTINGS, store, rollovers, turns, hand_overs)
+        self.led = LedPartitions(self.me, cluster, SETTINGS, store, rollovers, slicer, hand_overs)
         others = PeerRequests(cluster, SETTINGS, store, self.led, self.has_applied, is_leaving=lambda: False)
         self._responders = others.answers()
         self._sessions_applied, raft.on_applied = raft.on_applied, self._applied

@@ -19,10 +19,10 @@ async def cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> T:
 def _cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
     steps = work.__await__()
     count = 0
-    go_on = steps.__next__
+    resume = steps.__next__
     while True:
         try:
-            awaited = go_on()
+            awaited = resume()
         except StopIteration as end:
             return end.value
         count += 1
@@ -31,7 +31,7 @@ def _cancelled_at(suspension: int, work: Coroutine[Any, Any, T]) -> Generator[An
             task.cancel()
         try:
             yield awaited
-            go_on = steps.__next__
+            resume = steps.__next__
         except BaseException as error:
             thrown = error
-            go_on = lambda: steps.throw(thrown)  # noqa: E731, B023
+            resume = lambda: steps.throw(thrown)  # noqa: E731, B023

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.sockets import is_on_this_machine
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.log_config import LogConfig
 
 
@@ -55,8 +55,8 @@ class FakeContext:
     client_id: str | None = "test"
 
     @property
-    def turns(self) -> Turns:
-        return self.node.turns
+    def slicer(self) -> TimeSlicer:
+        return self.node.slicer
 
     def only_broker(self) -> None:
         return None
@@ -101,7 +101,7 @@ class FakeNode:
         self.settings = Settings(**settings)
         self.image = ClusterImage()
         self.producer_ids = ProducerIds()
-        self.turns = Turns()
+        self.slicer = TimeSlicer()
         self.shared_work = SharedWork()
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.metadata_entries: ImageCache[Any] = ImageCache(self.image)

@@ -1,6 +1,6 @@
 """Long work in short turns, so that nothing holds the event loop for more than a few milliseconds.
 
-A request may list 100,000 items. Handlers iterate over them with `Turns.each`, which yields when a turn's time is up.
+A request may list 100,000 items. Handlers iterate over them with `TimeSlicer.each`, which yields when a turn's time is up.
 Each loop iteration runs only one slice of the node's long work. So a hundred clients with large requests wait for each
 other, and nobody else waits for them.
 """
@@ -54,7 +54,7 @@ class TaskLock:
             self._lock.release()
 
 
-class Turns:
+class TimeSlicer:
     """Shares out the event loop's time among the long work of one node."""
 
     __slots__ = ("_ends_s", "_is_scheduled", "_short", "_waiting", "large_response")
@@ -134,7 +134,7 @@ class Turns:
             asyncio.get_running_loop().call_soon(self._begin_one)
 
 
-def at_once(steps: Steps[T]) -> T:
+def run_to_end(steps: Steps[T]) -> T:
     """Run a few steps without yielding, and return their result."""
     while True:
         try:

@@ -123,16 +123,16 @@ def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pytest.Mon
 def test_others_are_answered_once_the_entry_is_applied() -> None:
     async def scenario() -> None:
         here = AppliedHere()
-        here.on_turn(3)
+        here.on_change(3)
         assert (await here.answer(AwaitAppliedRequest(index=3, timeout_ms=500))).applied_index == 3
         waits = [
             asyncio.create_task(here.answer(AwaitAppliedRequest(index=index, timeout_ms=60_000))) for index in (6, 4)
         ]
         await turns()
-        here.on_turn(5)
+        here.on_change(5)
         assert (await asyncio.wait_for(waits[1], 1)).applied_index == 5
         assert not waits[0].done()
-        here.on_turn(6)
+        here.on_change(6)
         assert (await asyncio.wait_for(waits[0], 1)).applied_index == 6
 
     run(scenario())
@@ -144,7 +144,7 @@ def test_other_nodes_get_a_response_when_their_timeout_expires(timeout_ms: int) 
         here = AppliedHere()
         answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), 5)
         assert answer.applied_index == 0
-        here.on_turn(1)
+        here.on_change(1)
 
     run(scenario())
 
@@ -158,7 +158,7 @@ def test_the_number_of_waiting_requests_is_limited(monkeypatch: pytest.MonkeyPat
         waits = [asyncio.create_task(here.answer(request)) for _ in range(3)]
         await turns()
         assert [wait.done() for wait in waits] == [False, False, True]
-        here.on_turn(1)
+        here.on_change(1)
         await asyncio.gather(*waits)
 
     run(scenario())

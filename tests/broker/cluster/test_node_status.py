@@ -85,7 +85,7 @@ def test_joining_and_leaving_nodes_show_their_state(tmp_path: Path, monkeypatch:
             assert (joining.node_id, joining.state, joining.is_voter) == (7, "joining", False)
             assert (joining.session_age_ms, joining.segments_led, joining.entries, joining.version) == (-1, -1, -1, "")
             assert (await one.cluster.remove_node(7)).message == ""
-            monkeypatch.setattr(others(one).removal, "on_turn", lambda: None)
+            monkeypatch.setattr(others(one).removal, "on_change", lambda: None)
             await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
             leaving = (await described(one)).nodes[-1]
             assert (leaving.node_id, leaving.state, leaving.is_voter) == (3, "leaving", True)

@@ -119,7 +119,7 @@ def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # a cluster only has two voters briefly, while a controller is replaced
-    monkeypatch.setattr(Admission, "on_turn", lambda self, now_s: None)
+    monkeypatch.setattr(Admission, "on_change", lambda self, now_s: None)
 
     async def scenario() -> None:
         async with running_node(tmp_path / "1") as one:
@@ -129,7 +129,7 @@ def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
                 await one.log.change_members(PromoteLearners((2,)))
                 await until(lambda: voters(two) == {1, 2})
                 with monkeypatch.context() as patched:
-                    patched.setattr(Removal, "on_turn", lambda self: None)  # the node dies before it is dropped
+                    patched.setattr(Removal, "on_change", lambda self: None)  # the node dies before it is dropped
                     await one.proposer.propose(UnregisterNode(node_id=2, incarnation=two.me.incarnation))
                     await until(lambda: bool(two.readiness.reasons()))
                     await two.stop()

@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.produce import (
 )
 from walrusmq.protocol.records.batch import Producer, decode_batches
 from walrusmq.runtime.clock import SystemClock
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
 
 pytestmark = pytest.mark.asyncio
@@ -60,7 +60,7 @@ class Stage:
         segment = SimpleNamespace(leader=1, leader_epoch=0)
         upstreams = SimpleNamespace(open_segment=lambda *_: segment, retries=0)
         links: Any = SimpleNamespace(upstreams=upstreams, to=lambda _: self.link)
-        node: Any = SimpleNamespace(clock=SystemClock(), turns=Turns())
+        node: Any = SimpleNamespace(clock=SystemClock(), slicer=TimeSlicer())
         lanes = Lanes(links, node, RequestMemory(1 << 20))
         self._context: Any = SimpleNamespace(lanes=lanes, api_version=VERSION, client_id="test")
         self.send(0)

@@ -20,7 +20,7 @@ from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsResourceResult,
     DescribeConfigsResult,
 )
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 TOPIC, NODE = 2, 4
 TOPIC_SOURCE, START_SOURCE, DEFAULT_SOURCE = 1, 4, 5
@@ -71,7 +71,7 @@ class Asker:
             me=Identity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )
         connection = SimpleNamespace(local_host="127.0.0.1", local_port=9092)
-        self._context: Any = SimpleNamespace(node=node, connection=connection, turns=Turns())
+        self._context: Any = SimpleNamespace(node=node, connection=connection, slicer=TimeSlicer())
 
     def ask_all(self, *resources: DescribeConfigsResource, **options: bool) -> list[DescribeConfigsResult]:
         request = DescribeConfigsRequest(resources=list(resources), **options)

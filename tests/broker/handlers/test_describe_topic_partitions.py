@@ -14,7 +14,7 @@ from walrusmq.broker.handlers.describe_topic_partitions import MAX_PAGE_PARTITIO
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import Cursor, DescribeTopicPartitionsRequest, TopicRequest
-from walrusmq.runtime import time_slicer as turns
+from walrusmq.runtime import time_slicer
 
 Page = tuple[list[tuple[str, int, list[int]]], tuple[str, int] | None]
 
@@ -161,7 +161,7 @@ def test_paging_returns_every_partition_exactly_once(counts: list[int], limit: i
 
 def test_a_page_can_pause_after_any_partition(monkeypatch: pytest.MonkeyPatch) -> None:
     pause = AsyncMock()
-    monkeypatch.setattr(turns, "FIRST_S", 0.0)
-    monkeypatch.setattr(turns.Turns, "next", pause)
+    monkeypatch.setattr(time_slicer, "FIRST_S", 0.0)
+    monkeypatch.setattr(time_slicer.TimeSlicer, "next", pause)
     ask(with_topics(wide=50), "wide")
     assert pause.await_count >= 50

@@ -15,7 +15,7 @@ from walrusmq.broker.metadata import balance
 from walrusmq.broker.metadata.balance import Balance, Move, evened
 from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.runtime.time_slicer import at_once
+from walrusmq.runtime.time_slicer import run_to_end
 
 SETTINGS = settings(Path("unused"))
 
@@ -28,7 +28,7 @@ class Cluster(Applied):
         self.balance = Balance()
 
     def look(self) -> list[Move]:
-        moves = at_once(self.balance.look(self.image, SETTINGS))
+        moves = run_to_end(self.balance.look(self.image, SETTINGS))
         for topic, partition, taker in moves:
             number = int.from_bytes(topic, "big")
             self.apply(roll(self.image, number, partition, 0, next_leader=taker, next_members=[taker]))
@@ -107,7 +107,7 @@ def test_rotation_does_not_trigger_rebalancing() -> None:
 def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> None:
     cluster = Cluster(register(1), register(2), register(3), create(1, 6))
     cluster.look()
-    moves = at_once(cluster.balance.look(cluster.image, SETTINGS))
+    moves = run_to_end(cluster.balance.look(cluster.image, SETTINGS))
     assert {move.next_leader for move in moves} == {2, 3}
     cluster.balance.refused(3)
     cluster.settle()
@@ -128,7 +128,7 @@ def test_many_partitions_move_in_several_rounds(monkeypatch: pytest.MonkeyPatch)
 def test_any_cluster_is_balanced_with_the_fewest_moves(topics: list[list[int]], nodes: set[int]) -> None:
     named = [(topic_id(number), list(leaders)) for number, leaders in enumerate(topics)]
     before = Counter(leader for leaders in topics for leader in leaders)
-    moves = at_once(evened(named, nodes))
+    moves = run_to_end(evened(named, nodes))
     for topic, partition, taker in moves:
         leaders = topics[int.from_bytes(topic, "big")]
         assert leaders[partition] in nodes

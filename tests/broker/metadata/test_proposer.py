@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer, propose_each
 from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, TopicAlreadyExists
-from walrusmq.runtime.time_slicer import Turns
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 def test_each_command_has_its_own_outcome() -> None:
@@ -22,7 +22,7 @@ def test_each_command_has_its_own_outcome() -> None:
             raise TopicAlreadyExists("there")
         return command.upper()
 
-    good, bad, last = asyncio.run(propose_each(propose, ["good", "bad", "last"], 1000, Turns()))
+    good, bad, last = asyncio.run(propose_each(propose, ["good", "bad", "last"], 1000, TimeSlicer()))
     assert (good, last) == ("GOOD", "LAST")
     assert isinstance(bad, TopicAlreadyExists)
 
@@ -38,7 +38,7 @@ def test_commands_are_proposed_concurrently() -> None:
         await all_came.wait()
         return command
 
-    assert asyncio.run(propose_each(propose, [1, 2, 3], 10_000, Turns())) == [1, 2, 3]
+    assert asyncio.run(propose_each(propose, [1, 2, 3], 10_000, TimeSlicer())) == [1, 2, 3]
     assert seen == [1, 2, 3]
 
 
@@ -52,7 +52,7 @@ def test_a_slow_proposal_times_out() -> None:
             ended.set()
             raise KafkaStorageError("late")
 
-        outcomes = await propose_each(propose, ["x"], 1, Turns())
+        outcomes = await propose_each(propose, ["x"], 1, TimeSlicer())
         hold.set()
         await ended.wait()
         return outcomes
@@ -67,15 +67,15 @@ def test_an_unexpected_exception_propagates() -> None:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        asyncio.run(propose_each(propose, ["x"], 1000, Turns()))
+        asyncio.run(propose_each(propose, ["x"], 1000, TimeSlicer()))
 
 
 def test_nothing_is_proposed_for_no_commands() -> None:
-    assert asyncio.run(propose_each(asyncio.sleep, [], 1000, Turns())) == []
+    assert asyncio.run(propose_each(asyncio.sleep, [], 1000, TimeSlicer())) == []
 
 
 def test_each_resource_has_one_config_lock_that_is_freed_after_use() -> None:
-    proposer = Proposer(ClusterImage(), Turns(), lambda: asyncio.sleep(0))
+    proposer = Proposer(ClusterImage(), TimeSlicer(), lambda: asyncio.sleep(0))
     held = proposer.config_lock(ResourceType.TOPIC, "1")
     assert proposer.config_lock(ResourceType.TOPIC, "1") is held
     assert proposer.config_lock(ResourceType.TOPIC, "2") is not held
