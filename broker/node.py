@@ -115,7 +115,7 @@ class Node:
         self.image = ClusterImage()
         self.life = Life()
         self.transport_counters = TransportCounters()
-        self.slicer = TimeSlicer()
+        self.slicer = TimeSlicer(self.clock.monotonic)
         self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
         self.listen_address: tuple[str, int] = ("", 0)
         self.http_address: tuple[str, int] = ("", 0)
@@ -134,6 +134,7 @@ class Node:
             max_open_files=settings.max_open_files,
             fsync_interval_ms=settings.fsync_interval_ms,
             producer_id_expiration_ms=settings.producer_id_expiration_ms,
+            slicer=self.slicer,
         )
         self.store.appends.limit_memory(_buffered_bytes(settings))
         self.metrics, self.loop_lag = new_metrics(), LoopLag()
@@ -203,6 +204,7 @@ class Node:
             settings.socket_request_max_bytes,
             self.clock,
             self.metrics,
+            self.slicer,
         )
         self.readiness = Readiness(self.me, self.life, self.store, self.proposer, self.leases)
         self._http = HttpPort(
@@ -500,6 +502,7 @@ class Node:
             peers=self.cluster,
             on_failure=self.life.fail,
             on_change=self.cluster.on_change,
+            slicer=self.slicer,
             monotonic=self.clock.monotonic,
         )
         self._opened.push_async_callback(self._stop_log)

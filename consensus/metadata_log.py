@@ -42,6 +42,7 @@ from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -81,6 +82,7 @@ class MetadataLog:
         on_failure: Callable[[BaseException], None] | None = None,
         on_change: Callable[[float], None] | None = None,
         monotonic: Callable[[], float] = time.monotonic,
+        slicer: TimeSlicer | None = None,
         snapshot_every_entries: int = SNAPSHOT_EVERY_ENTRIES,
         log_file_bytes: int = LOG_FILE_BYTES,
     ) -> None:
@@ -103,7 +105,8 @@ class MetadataLog:
         self._monotonic = monotonic
         self._snapshot_every_entries = snapshot_every_entries
         self._proposals = Proposals()
-        self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, monotonic)
+        self._slicer = slicer or TimeSlicer(monotonic)
+        self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
         self._inbox: list[Message] = []
         self._queue = PersistQueue()
         self._persisting: asyncio.Future[None] | None = None
@@ -165,7 +168,7 @@ class MetadataLog:
             await self._recover()
             while self.failure is None and self.is_alone and self.applied_index < self.core.log.last_index:
                 self._turn()
-                await asyncio.sleep(0)
+                await self._slicer.next()
             if self.failure is not None:
                 raise self.failure
         except BaseException:
@@ -193,7 +196,7 @@ class MetadataLog:
             self._machine.restore(snapshot)
             while self._machine.has_work:
                 self._machine.work()
-                await asyncio.sleep(0)
+                await self._slicer.next()
         self._plan_snapshot(snapshot, 0)
         log = LogView(snapshot.last_index, snapshot.last_term, recovered.entries)
         self.core = RaftNode(self._config, recovered.hard_state, snapshot, log, self._monotonic(), random.Random())
@@ -312,7 +315,9 @@ class MetadataLog:
             if self.failure is not None or self._is_finished():
                 await self._last_persist()
                 return
-            if self._wake.is_set():
+            if self._machine.has_work:
+                await self._slicer.next(is_urgent=True)  # Raft's heartbeats wait meanwhile
+            elif self._wake.is_set():
                 await asyncio.sleep(0)  # let others on the event loop run
             else:
                 self._set_timer()

@@ -14,11 +14,9 @@ from typing import Any
 from walrusmq.consensus.entry import KIND_COMMAND, Entry
 from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
-
-APPLY_FOR_S = 0.004
-"""How long one turn of the event loop applies entries. One is always applied."""
 
 Apply = Callable[[int, int, bytes], Any]
 Decided = Callable[[int, int, Any, KafkaError | None], None]
@@ -37,7 +35,7 @@ class StateMachine:
         take_snapshot: Callable[[], Any],
         restore: Callable[[bytes], Any],
         decided: Decided,
-        monotonic: Callable[[], float],
+        slicer: TimeSlicer,
     ) -> None:
         self.applied_index = 0
         """The last entry that was applied."""
@@ -45,7 +43,7 @@ class StateMachine:
         self._take_snapshot = take_snapshot
         self._restore = restore
         self._decided = decided
-        self._monotonic = monotonic
+        self._slicer = slicer
         self._to_apply: deque[Entry] = deque()  # only entries that the log already holds in memory
         self._steps: Generator[None, None, Any] | None = None
         self._done: Callable[[Any, KafkaError | None], None]
@@ -65,14 +63,14 @@ class StateMachine:
         self._to_apply.extend(entries)
 
     def work(self) -> None:
-        """Work for one turn, since others on the event loop wait. Propagates all errors except KafkaErrors."""
-        until_s = self._monotonic() + APPLY_FOR_S
+        """Work until it is time to yield. Propagates all errors except KafkaErrors."""
+        until_s = self._slicer.deadline()
         while self.has_work:
             if self._steps is None:
                 self._begin(self._to_apply.popleft())
             else:
                 self._resume(self._steps, until_s)
-            if self._monotonic() >= until_s:
+            if self._slicer.clock() >= until_s:
                 return
 
     def take_snapshot(self, done: Callable[[bytes], None]) -> None:
@@ -106,7 +104,8 @@ class StateMachine:
     def _resume(self, steps: Generator[None, None, Any], until_s: float) -> None:
         result, refusal = None, None
         try:
-            while self._monotonic() < until_s:
+            next(steps)
+            while self._slicer.clock() < until_s:
                 next(steps)
             return
         except StopIteration as end:

@@ -30,7 +30,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.background import FairThreads
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
 from walrusmq.segments.log_config import LogConfig
@@ -53,8 +53,6 @@ MAX_EARLY_S = 0.1
 """How long a batch waits for its producer's earlier ones. After that, the producer has to retry."""
 MAX_THREADS = 4
 """Threads that unpack batches. Each may hold a batch and what it unpacks to."""
-MAX_TURN_S = 0.005
-"""How long the event loop appends queued batches before it yields."""
 
 _new_tuple = tuple.__new__
 
@@ -134,15 +132,14 @@ class _Line:
 class AppendQueue:
     """One per store, used on the event loop."""
 
-    def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites) -> None:
+    def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites, slicer: TimeSlicer) -> None:
+        self._slicer = slicer
         self._now_ms = now_ms
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
         self._lines: dict[Partition, _Line] = {}
         self._waiting_of: Counter[int] = Counter()
         """The number of queued batches per sender."""
-        self._due: deque[_Line] = deque()
-        self._is_scheduled = False
         self._settled: asyncio.Future[None] | None = None
         self.waiting_bytes = 0
         self.waiting_batches = 0
@@ -314,29 +311,15 @@ class AppendQueue:
     def _soon(self, line: _Line) -> None:
         if not line.is_due:
             line.is_due = True
-            self._due.append(line)
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            asyncio.get_running_loop().call_soon(self._drain)
+            self._slicer.schedule(partial(self._append_ready, line))
 
-    def _drain(self) -> None:
-        """Append ready batches, one partition after another, until it is time to yield."""
-        ends_s = perf_counter() + MAX_TURN_S
-        while self._due and perf_counter() < ends_s:
-            line = self._due.popleft()
-            line.is_due = False
-            self._append_ready(line, ends_s)
-        self._is_scheduled = False
-        if self._due:
-            self._soon(self._due[0])
-
-    def _append_ready(self, line: _Line, ends_s: float) -> None:
+    def _append_ready(self, line: _Line) -> None:
+        """Append the partition's ready batches, until it is time to yield."""
+        line.is_due = False
+        ends_s = self._slicer.deadline()
         partition = line.partition
         while line.ready and not line.is_writing:
             if not (partition.is_open or partition.is_gone or line.refusal):
-                return
-            if perf_counter() > ends_s:
-                self._soon(line)
                 return
             if partition.is_open and partition.log.lacks_file:
                 self._make_file(line)
@@ -352,6 +335,9 @@ class AppendQueue:
                 self._step_aside(line, waiting)
             else:
                 self._report(line, waiting, outcome)
+            if line.ready and self._slicer.clock() >= ends_s:
+                self._soon(line)
+                return
         if not (line.waiting_batches or line.refusal) and self._lines.get(partition) is line:
             del self._lines[partition]
 

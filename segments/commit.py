@@ -18,14 +18,13 @@ from queue import Empty, SimpleQueue
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
 
 logger = logging.getLogger("walrusmq.segments")
 
-MAX_REPORT_S = 0.004
-"""How long one loop iteration reports sync results. A sync of thousands of logs is reported over several."""
 MAX_RECENT_SYNCS = 256
 """How many syncs are counted together. Counting each one separately would add 3% to a lone Produce request."""
 MAX_PINNED = 256
@@ -60,8 +59,9 @@ _Handed = tuple[LogSync, bool]
 class CommitThread:
     """Syncs logs for their partitions. Everything but `_run` and what it calls happens on the event loop's thread."""
 
-    def __init__(self, files: Files, interval_ms: int, counters: StoreCounters) -> None:
+    def __init__(self, files: Files, interval_ms: int, counters: StoreCounters, slicer: TimeSlicer) -> None:
         self._files = files
+        self._slicer = slicer
         self._interval_s = interval_ms / 1000
         self._counters = counters
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
@@ -169,18 +169,13 @@ class CommitThread:
         is_reporting = bool(self._unreported)
         self._unreported.extend(finished)
         if not is_reporting:
-            self._report_some()
+            self._slicer.work_off(self._report_next)
 
-    def _report_some(self) -> None:
-        unreported = self._unreported
-        ends_s = perf_counter() + MAX_REPORT_S
-        try:
-            while unreported and perf_counter() < ends_s:
-                sync = unreported.popleft()
-                sync.done(sync)
-        finally:
-            if unreported:
-                self._running_loop().call_soon(self._report_some)
+    def _report_next(self) -> bool:
+        if self._unreported:
+            sync = self._unreported.popleft()
+            sync.done(sync)
+        return bool(self._unreported)
 
     def _run(self) -> None:
         """The thread's main loop. Each round syncs all urgent logs and one other. The last round syncs them all."""

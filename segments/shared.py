@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.commit import CommitThread, StoreCounters
 from walrusmq.segments.facts import OpenSegment, SealedSegment
 from walrusmq.segments.full_disk import RefusedWrites
@@ -59,14 +60,16 @@ class Elsewhere(Protocol):
 class Shared:
     """The shared resources of a store. Used on the event loop's thread."""
 
-    def __init__(self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int) -> None:
+    def __init__(
+        self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int, slicer: TimeSlicer
+    ) -> None:
         self.files = files
         self.clock = clock
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = StoreCounters()
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
-        self.commit = CommitThread(files, fsync_interval_ms, self.counters)
+        self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
         self.background = Background("walrus-files")
         self.searches = Background("walrus-searches")
         self.removals = Removals(self.background)

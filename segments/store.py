@@ -10,6 +10,7 @@ from functools import partial
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock, perf_counter
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
@@ -59,14 +60,16 @@ class SegmentStore:
         max_open_files: int | None = None,
         fsync_interval_ms: int = 1000,
         producer_id_expiration_ms: int = DEFAULT_EXPIRATION_MS,
+        slicer: TimeSlicer | None = None,
     ) -> None:
         self.folder = folder
-        self.shared = shared = Shared(files, clock, max_open_files, fsync_interval_ms)
+        slicer = slicer or TimeSlicer(clock.monotonic)
+        self.shared = shared = Shared(files, clock, max_open_files, fsync_interval_ms, slicer)
         self.files, self.counters, self.background = files, shared.counters, shared.background
         self._partitions: dict[PartitionKey, Partition] = {}
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
         shared.slow_writes = self.slow_writes
-        self.appends = AppendQueue(clock.now_ms, self.slow_writes)
+        self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
         self.held = HeldSegments(files, shared.searches)
         self.node_id: int | None = None
         """The node that owns these files. None if no other node holds any."""

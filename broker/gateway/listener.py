@@ -92,7 +92,7 @@ class Gateway(Listener):
         self._watching: asyncio.Task[None] | None = None
         self._handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, _route)
         max_frame_bytes = node.settings.socket_request_max_bytes
-        super().__init__(CLIENT_LISTENER, self._handling, limits, max_frame_bytes, node.clock, metrics)
+        super().__init__(CLIENT_LISTENER, self._handling, limits, max_frame_bytes, node.clock, metrics, node.slicer)
 
     async def accept(self) -> None:
         """Start to accept connections, and to watch the nodes."""

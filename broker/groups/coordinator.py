@@ -86,7 +86,7 @@ class GroupCoordinator:
         self._topic_id = b""
         """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
         self._tasks = Tasks(logger)
-        self._alarms = Alarms(self.now_ms, self._on_alarm)
+        self._alarms = Alarms(self.now_ms, self._on_alarm, slicer)
         self._led: dict[int, int] = {}
         """The partitions whose groups are here or are being loaded, and the ids of their open segments."""
         self._one_by_one = asyncio.Lock()

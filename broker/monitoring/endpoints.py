@@ -26,6 +26,7 @@ def endpoints(
     metrics: Metrics,
     unready: Callable[[], list[str]],
     warnings: Callable[[], list[str]],
+    slicer: TimeSlicer,
     before_scrape: BeforeScrape | None = None,
 ) -> dict[str, Page]:
     """The pages of one node, by path.
@@ -34,7 +35,7 @@ def endpoints(
     attention but don't stop clients.
     """
     return {
-        "/metrics": MetricsPage(metrics, before_scrape),
+        "/metrics": MetricsPage(metrics, slicer, before_scrape),
         "/healthz": health,
         "/readyz": ReadyPage(unready, warnings),
     }
@@ -46,12 +47,12 @@ class MetricsPage:
     All requests in one turn of the loop get the same text: many scrapers cost hardly more than one.
     """
 
-    def __init__(self, metrics: Metrics, before_scrape: BeforeScrape | None = None) -> None:
+    def __init__(self, metrics: Metrics, slicer: TimeSlicer, before_scrape: BeforeScrape | None = None) -> None:
         self._before_scrape = before_scrape
         self._metrics = metrics
         self._exporter: Exporter | None = None
         self._scrapes = SharedWork()
-        self._slicer = TimeSlicer()
+        self._slicer = slicer
 
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         accept = request.headers.get("accept", "")

@@ -56,7 +56,11 @@ class HttpPort:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
         address = self._services.settings.http_listen
         pages = endpoints(
-            self._services.metrics, self._readiness.reasons, self._readiness.warnings, self._before_scrape
+            self._services.metrics,
+            self._readiness.reasons,
+            self._readiness.warnings,
+            self._services.slicer,
+            self._before_scrape,
         )
         pages |= dict.fromkeys(PATHS, self._overview_page)
         self._http = HttpServer((address.host, address.port), pages, partial(refuse_foreign_name, self._services.image))

@@ -8,6 +8,7 @@ import logging
 import socket
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.connection import Connection, Dispatching
@@ -15,6 +16,7 @@ from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemor
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import bound_socket, close_soon, has_closed
 from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
 
 if TYPE_CHECKING:
     from walrusmq.metrics.counters import Metrics
@@ -39,8 +41,6 @@ UNREAD_BURST_BYTES = 1 << 27
 UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has left.
 HANG_UP_AFTER_S = 2.0
-#: How long one client's pipelined requests may hold the event loop before others get a turn.
-MAX_TURN_S = 0.005
 #: A request that comes this long after the one before is answered at once, and not together with others.
 ALONE_FOR_S = 50e-6
 #: How often connections are searched for idle ones that could make room for new ones.
@@ -61,7 +61,9 @@ class Listener:
         max_frame_bytes: int,
         clock: Clock,
         metrics: Metrics,
+        slicer: TimeSlicer,
     ) -> None:
+        self._slicer = slicer
         self.name = name
         self.limits = limits
         self.max_frame_bytes = max_frame_bytes
@@ -78,9 +80,9 @@ class Listener:
         self._idle_task: asyncio.Task[None] | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
         self._sending: list[Connection] = []
-        self._busy: deque[Callable[[], None]] = deque()
+        self._busy_count = 0
         #: How long a connection may handle requests before others get a turn. It is 0 while any are waiting.
-        self.turn_s = MAX_TURN_S
+        self.turn_s = FIRST_S
         self._is_alone = True
         self._last_alone_at = float("-inf")
         #: Connections that may not have sent a request yet, oldest first.
@@ -175,22 +177,19 @@ class Listener:
         self.memory.resume()
 
     def schedule(self, resume: Callable[[], None]) -> None:
-        """Resume a busy connection in a later loop iteration. One is resumed per iteration, in arrival order.
+        """Resume a busy connection in a later slice. If several are busy, each handles a request or two at a time."""
+        self._busy_count += 1
+        self.turn_s = 0.0
+        self._slicer.schedule(partial(self._resume, resume))
 
-        However many are busy, a turn stays short. Meanwhile the others handle a request or two at a time.
-        """
-        if not self._busy:
-            self.turn_s = 0.0
-            self.loop.call_soon(self._next_in_turn)
-        self._busy.append(resume)
-
-    def _next_in_turn(self) -> None:
-        resume = self._busy.popleft()
-        if self._busy:
-            self.loop.call_soon(self._next_in_turn)
-        else:
-            self.turn_s = MAX_TURN_S
-        resume()
+    def _resume(self, resume: Callable[[], None]) -> None:
+        self._busy_count -= 1
+        if not self._busy_count:
+            self.turn_s = self._slicer.deadline() - self._slicer.clock()
+        try:
+            resume()
+        finally:
+            self.turn_s = 0.0 if self._busy_count else FIRST_S
 
     def send_soon(self, connection: Connection) -> None:
         """Send the answers of a connection: now if it is the only busy one, else together with those of the others.

@@ -11,9 +11,9 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.reading import read_all
 
 from walrusmq.broker.server.dispatcher import Dispatcher
-from walrusmq.broker.server.listener import MAX_TURN_S
 from walrusmq.protocol.messages.produce import ProduceRequest
 from walrusmq.runtime.clock import SystemClock
+from walrusmq.runtime.time_slicer import SLICE_S
 
 REQUESTS = 300
 
@@ -63,7 +63,7 @@ def test_pipelined_requests_are_handled_in_short_turns(
             await until(lambda: sum(handled.values()) == REQUESTS)
 
     asyncio.run(scenario())
-    assert max(handled.values()) <= MAX_TURN_S / 0.001 + 2
+    assert max(handled.values()) <= SLICE_S / 0.001 + 2
 
 
 def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: Path) -> None:

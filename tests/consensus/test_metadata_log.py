@@ -22,8 +22,8 @@ from walrusmq.consensus.errors import (
     TooManyProposals,
 )
 from walrusmq.consensus.proposals import MAX_WAITING_PROPOSALS
-from walrusmq.consensus.state_machine import APPLY_FOR_S
 from walrusmq.protocol.errors import InvalidRequest
+from walrusmq.runtime.time_slicer import SLICE_S
 
 
 def test_a_proposal_returns_the_result_of_applying_it() -> None:
@@ -58,7 +58,7 @@ def test_applying_many_commands_yields_to_the_event_loop() -> None:
 
         def take_half_a_turn(payload: bytes) -> None:
             nonlocal now_s
-            now_s += APPLY_FOR_S / 2
+            now_s += SLICE_S / 2
 
         log, journal = await started(LossyDisk(), monotonic=lambda: now_s)
         journal.on_apply = take_half_a_turn
@@ -77,7 +77,7 @@ def test_a_stop_waits_for_committed_commands_to_be_applied() -> None:
     async def scenario() -> None:
         disk = LossyDisk()
         log, journal = await started(disk)
-        journal.on_apply = lambda payload: time.sleep(APPLY_FOR_S)
+        journal.on_apply = lambda payload: time.sleep(SLICE_S)
         answers = asyncio.gather(*[log.propose(b"%d" % number) for number in range(20)])
         while not journal.applied:  # noqa: ASYNC110
             await asyncio.sleep(0)

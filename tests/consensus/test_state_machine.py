@@ -7,8 +7,9 @@ from typing import Any
 
 from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.types import Snapshot
-from walrusmq.consensus.state_machine import APPLY_FOR_S, StateMachine
+from walrusmq.consensus.state_machine import StateMachine
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
+from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
 
 STEPS = 10
 
@@ -20,14 +21,16 @@ class Slow:
         self.now_s = 0.0
         self.applied: list[bytes] = []
         self.decided: list[tuple[int, Any]] = []
-        self.machine = StateMachine(self._apply, self._snapshot, self._restore, self._decided, lambda: self.now_s)
+        self.machine = StateMachine(
+            self._apply, self._snapshot, self._restore, self._decided, TimeSlicer(lambda: self.now_s)
+        )
 
     def _decided(self, index: int, term: int, result: Any, refusal: KafkaError | None) -> None:
         self.decided.append((index, result if refusal is None else type(refusal)))
 
     def _take_long(self) -> Generator[None, None, None]:
         for _ in range(STEPS):
-            self.now_s += APPLY_FOR_S
+            self.now_s += SLICE_S
             yield
 
     def _apply(self, index: int, term: int, payload: bytes) -> Generator[None, None, bytes]:

@@ -8,14 +8,7 @@ from itertools import count
 
 import pytest
 
-from walrusmq.runtime import time_slicer
-from walrusmq.runtime.time_slicer import TimeSlicer
-
-
-@pytest.fixture(autouse=True)
-def _each_step_takes_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    seconds = count()
-    monkeypatch.setattr(time_slicer, "perf_counter", lambda: next(seconds))
+from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
 
 
 def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
@@ -26,7 +19,7 @@ def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
             done.append(f"{name}{number}")
 
     async def scenario() -> None:
-        shared = TimeSlicer()
+        shared = TimeSlicer(count().__next__)
         everything = asyncio.gather(*(work(name, shared) for name in "abc"))
         while not everything.done():
             before = len(done)
@@ -39,7 +32,7 @@ def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
 
 def test_cancelled_work_does_not_block_other_work() -> None:
     async def scenario() -> None:
-        shared = TimeSlicer()
+        shared = TimeSlicer(count().__next__)
         given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
         await asyncio.sleep(0)
         given_up.cancel()
@@ -55,4 +48,31 @@ def test_a_generator_runs_to_completion_and_returns_its_result() -> None:
         yield
         return "result"
 
-    assert asyncio.run(TimeSlicer().run(steps())) == "result"
+    assert asyncio.run(TimeSlicer(count().__next__).run(steps())) == "result"
+
+
+@pytest.mark.asyncio
+async def test_all_queued_work_shares_one_budget_and_callbacks_dont_wait_for_every_coroutine() -> None:
+    done: list[str] = []
+    slicer = TimeSlicer(lambda: len(done) / 1024)
+
+    async def request() -> None:
+        await slicer.next()
+        async for _ in slicer.each(range(10)):
+            done.append("request")
+
+    def step() -> bool:
+        done.append("step")
+        return done.count("step") < 20
+
+    requests = [asyncio.create_task(request()) for _ in range(50)]
+    await asyncio.sleep(0)
+    slicer.work_off(step)
+    for _ in range(20):
+        slicer.schedule(lambda: done.append("callback"))
+    while len(done) < 540:
+        before = len(done)
+        await asyncio.sleep(0)
+        assert len(done) - before <= SLICE_S * 1024 + 1
+    await asyncio.gather(*requests)
+    assert set(done[100:]) == {"request"}

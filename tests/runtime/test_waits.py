@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 from support.waiting import until
 
-from walrusmq.runtime import waits
+from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
 from walrusmq.runtime.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, LEAST_TO_CLEAR, Alarms, Deadlines
 
 
@@ -53,7 +53,8 @@ class Bench:
         self.now_ms = 1_000_000
         self.rung: list[str] = []
         self.on_ring: Callable[[str], None] = lambda group_id: None
-        self.alarms = Alarms(lambda: self.now_ms, self._ring)
+        self.slicer = TimeSlicer(lambda: 0.0)
+        self.alarms = Alarms(lambda: self.now_ms, self._ring, self.slicer)
 
     def _ring(self, group_id: str, now_ms: int) -> None:
         assert now_ms == self.now_ms
@@ -75,8 +76,6 @@ def test_alarms_ring_in_deadline_order() -> None:
 
 
 def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(waits, "TURN_S", 3600)
-
     async def scenario() -> None:
         loop = asyncio.get_running_loop()
         bench = Bench()
@@ -94,15 +93,14 @@ def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch
     asyncio.run(scenario())
 
 
-def test_many_simultaneous_alarms_are_spread_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_simultaneous_alarms_are_spread_over_several_turns() -> None:
     async def scenario() -> None:
-        monkeypatch.setattr(waits, "TURN_S", 0)
         bench = Bench()
+        bench.slicer.clock = lambda: len(bench.rung) * SLICE_S
         for number in range(3):
             bench.alarms.arm(f"g{number}", bench.now_ms)
         bench.alarms._time_is_up()
         assert len(bench.rung) < 3
-        monkeypatch.undo()
         await until(lambda: len(bench.rung) == 3)
 
     asyncio.run(scenario())
@@ -189,7 +187,6 @@ def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.Monkey
             bench.alarms.arm("stays", bench.now_ms + 1_000_000 - number)
         assert len(bench.alarms._heap) <= LEAST_TO_CLEAR + 2
         bench.now_ms += 1_000_000
-        monkeypatch.setattr(waits, "TURN_S", 3600)
         bench.alarms._time_is_up()
         assert bench.rung == ["stays"]
         bench.alarms.stop()

@@ -40,6 +40,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records import header
 from walrusmq.protocol.records.batch import Producer, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.runtime.time_slicer import SLICE_S
 from walrusmq.segments import append_queue
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.partition import Appended, Partition
@@ -298,7 +299,7 @@ async def test_draining_the_queue_yields_to_the_event_loop(tmp_path: Path, monke
     sent = [send(store, partition, "x") for _ in range(20)]
     await roll(partition, image)
     now_s = iter(range(10_000))
-    monkeypatch.setattr(append_queue, "perf_counter", lambda: next(now_s) * append_queue.MAX_TURN_S / 2)
+    monkeypatch.setattr(store.appends._slicer, "clock", lambda: next(now_s) * SLICE_S / 2)
     store.appends.resume(partition)
     turns = 0
     while not sent[-1].done():
@@ -480,11 +481,8 @@ async def test_batches_that_wait_for_earlier_ones_count_towards_the_limits_and_a
 
 
 @in_loop
-async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(tmp_path: Path) -> None:
     """An append from a callback schedules the queue again, and that turn comes after the queue is gone."""
-    monkeypatch.setattr(append_queue, "MAX_TURN_S", 3600)
     store, image = a_store(tmp_path), Image()
     partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
     await append_durably(other, "x")

@@ -13,6 +13,7 @@ from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, batch, in_loop
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments import commit
 from walrusmq.segments.commit import Acknowledgements, CommitThread, LogSync, StoreCounters
 from walrusmq.segments.facts import OpenSegment
@@ -28,7 +29,7 @@ class Bench:
         self.disk = CrashDisk(folder)
         self.pool = HandlePool(self.disk, max_open_files)
         self.counters = StoreCounters()
-        self.commit = CommitThread(self.disk, interval_ms, self.counters)
+        self.commit = CommitThread(self.disk, interval_ms, self.counters, TimeSlicer())
         self.folder = folder
         self.done: list[tuple[str, int, OSError | None]] = []
         self._names: dict[OpenLog, str] = {}

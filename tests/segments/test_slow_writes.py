@@ -42,12 +42,6 @@ from walrusmq.segments.log_config import LogConfig, TimestampType
 from walrusmq.segments.partition import Appended, Partition
 
 
-@pytest.fixture(autouse=True)
-def turns_never_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    """These tests count turns of the loop, so a busy machine must not cut one short."""
-    monkeypatch.setattr("walrusmq.segments.append_queue.MAX_TURN_S", 3600)
-
-
 def be_slow(partition: Partition) -> None:
     partition.shared.slow_writes.note(partition, 1.0)
 

@@ -18,6 +18,7 @@ from simulation.virtual_loop import VirtualLoop
 
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower
 from walrusmq.protocol.records.header import pack_place, parse_header
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.facts import OpenSegment, SealedSegment, is_taken_over
 from walrusmq.segments.held_segments import HeldSegment, Stretch
@@ -254,7 +255,8 @@ class SimulatedStore:
         self.files = self
         self.partitions: dict[int, SimulatedPartition] = {}
         self._node, self._loop, self._events = node, loop, events
-        self.appends = AppendQueue(self.now_ms, self)  # type: ignore[arg-type]
+        slicer = TimeSlicer(lambda: 0.0)  # real time must not affect the simulation
+        self.appends = AppendQueue(self.now_ms, self, slicer)  # type: ignore[arg-type]
 
     def now_ms(self) -> int:
         """The wall-clock time, which is the same on all nodes."""

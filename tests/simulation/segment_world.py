@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from unittest.mock import patch
 
 from simulation.disk import Disk
 from simulation.events import US_PER_MS, US_PER_S
@@ -19,8 +18,6 @@ from simulation.segment_store import DiskWithSegments, SegmentFile
 from simulation.session_member import SessionMember
 from simulation.statistics import Statistics
 from simulation.world import CONVERGENCE_US, SESSIONS_BEGIN, Build, World
-
-from walrusmq.segments import append_queue
 
 ROLLS_OVER = "once the faults end, every full segment rolls over"
 READ_TO_END = "once the faults end, every consumer reaches the end"
@@ -97,12 +94,6 @@ class SegmentWorld(World):
     def segments(self, node_id: int) -> SegmentMember | None:
         """The partitions of a node that is up."""
         return next((part for part in self.nodes[node_id].parts if isinstance(part, SegmentMember)), None)
-
-    def run(self) -> Statistics:
-        """Turmoil, then calm. Raises Violation."""
-        # the append queue yields based on real time, which must not affect the simulation
-        with patch.object(append_queue, "perf_counter", new=lambda: 0.0):
-            return super().run()
 
     def _prove_calm(self) -> None:
         """Check that every record is stored and read, and every full segment is sealed."""

@@ -16,6 +16,7 @@ from unittest.mock import Mock
 import pytest
 
 from walrusmq.runtime import background
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments import append_queue, commit
 
 MAX_STEPS = 20_000
@@ -43,10 +44,9 @@ class SteppedThreads:
         patch.setattr("concurrent.futures.ThreadPoolExecutor", self._executor)
         patch.setattr(commit, "threading", SimpleNamespace(Thread=self._commit_thread))
         patch.setattr(commit, "SimpleQueue", _Queue)
-        patch.setattr(commit, "MAX_REPORT_S", 3600)
         patch.setattr(background, "SHARE_S", 3600)
         patch.setattr(append_queue, "MAX_THREADS", 1)
-        patch.setattr(append_queue, "perf_counter", self._pass_time)
+        patch.setattr("walrusmq.segments.store.TimeSlicer", lambda clock: TimeSlicer(self._pass_time))
         patch.setattr(asyncio.get_running_loop(), "time", lambda: self._now_s)
 
     async def step(self) -> None:

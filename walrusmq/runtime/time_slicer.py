@@ -1,8 +1,10 @@
-"""Long work in short turns, so that nothing holds the event loop for more than a few milliseconds.
+"""Long work yields here, so that nothing holds the event loop for more than a few milliseconds.
 
-A request may list 100,000 items. Handlers iterate over them with `TimeSlicer.each`, which yields when a turn's time is up.
-Each loop iteration runs only one slice of the node's long work. So a hundred clients with large requests wait for each
-other, and nobody else waits for them.
+A node has one `TimeSlicer`. New work runs for `FIRST_S`. What is left then queues up, and each loop iteration spends
+one slice on all that is queued. So a hundred clients with large requests wait for each other, and nobody else does.
+
+Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both wait, they get alternate slices:
+callbacks finish what a client is already waiting for, such as a sync, and mustn't queue behind those hundred requests.
 """
 
 from __future__ import annotations
@@ -11,17 +13,18 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.runtime.clock import perf_counter
 
-logger = logging.getLogger("walrusmq.turns")
+logger = logging.getLogger("walrusmq.time_slicer")
 
 T = TypeVar("T")
 
-#: How long one piece of long work holds the event loop.
-TURN_S = 0.004
-#: How long new work may run before it waits for a turn. Most work is done by then.
+#: How long all queued work together may hold one iteration of the event loop.
+SLICE_S = 0.004
+#: How long new work may run before it waits for a slice. Most work is done by then.
 FIRST_S = 0.0005
 
 Steps = Generator[None, None, T]
@@ -57,81 +60,100 @@ class TaskLock:
 class TimeSlicer:
     """Shares out the event loop's time among the long work of one node."""
 
-    __slots__ = ("_ends_s", "_is_scheduled", "_short", "_waiting", "large_response")
+    __slots__ = ("_callbacks", "_ends_s", "_is_lent", "_is_scheduled", "_waiting", "clock", "large_response")
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Callable[[], float] = perf_counter) -> None:
+        self.clock = clock
+        """Monotonic seconds."""
         self._waiting: deque[asyncio.Future[None]] = deque()
-        self._short: deque[Callable[[], None]] = deque()
+        self._callbacks: deque[Callable[[], None]] = deque()
         self._is_scheduled = False
+        self._is_lent = False
+        """Whether a coroutine has the slice of this loop iteration."""
         self._ends_s = 0.0
-        """When the current turn ends. Its owner may do several things until then."""
+        """When the current slice ends."""
         self.large_response = TaskLock()
         """Held while a large response is built and encoded, so that several aren't in memory at once."""
 
-    async def next(self) -> None:
-        """Wait until it is the caller's turn again."""
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            turn.get_loop().call_soon(self._begin_one)
-        await turn
-        self._ends_s = perf_counter() + TURN_S
+    def deadline(self) -> float:
+        """The time on `clock` at which work that begins now must yield."""
+        return max(self._ends_s, self.clock() + FIRST_S)
+
+    async def next(self, *, is_urgent: bool = False) -> None:
+        """Wait for a slice. An urgent caller goes before the other coroutines."""
+        ready = asyncio.get_running_loop().create_future()
+        (self._waiting.appendleft if is_urgent else self._waiting.append)(ready)
+        self._schedule_slice()
+        await ready
+        self._ends_s = self.clock() + SLICE_S
 
     async def each(self, things: Iterable[T]) -> AsyncIterator[T]:
-        """Iterate over the items, yielding to the loop whenever a turn's time is up."""
-        ends_s = self._until()
+        """Iterate over the items, yielding to the loop whenever the time is up."""
+        clock, ends_s = self.clock, self.deadline()
         for thing in things:
             yield thing
-            if perf_counter() >= ends_s:
+            if clock() >= ends_s:
                 await self.next()
                 ends_s = self._ends_s
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run the steps and return their result, yielding to the loop whenever a turn's time is up."""
-        ends_s = self._until()
+        """Run the steps and return their result, yielding to the loop whenever the time is up."""
+        clock, ends_s = self.clock, self.deadline()
         while True:
             try:
                 next(steps)
             except StopIteration as end:
                 result: T = end.value
                 return result
-            if perf_counter() >= ends_s:
+            if clock() >= ends_s:
                 await self.next()
                 ends_s = self._ends_s
 
-    def soon(self, do: Callable[[], None]) -> None:
-        """Schedule a short callback for an upcoming turn, together with as many others as fit."""
-        if not self._short:
-            asyncio.get_running_loop().call_soon(self._do_short)
-        self._short.append(do)
+    def schedule(self, callback: Callable[[], None]) -> None:
+        """Call back in a later slice, in order. A callback that may take long watches the `deadline`."""
+        self._callbacks.append(callback)
+        self._schedule_slice()
 
-    def _do_short(self) -> None:
-        ends_s = perf_counter() + TURN_S
-        short = self._short
-        while short:
+    def work_off(self, step: Callable[[], bool]) -> None:
+        """Call ``step`` until it returns False: now for a moment, and then in later slices, even if it raises."""
+        ends_s, has_more = self.deadline(), True
+        try:
+            while (has_more := step()) and self.clock() < ends_s:
+                pass
+        finally:
+            if has_more:
+                self.schedule(partial(self.work_off, step))
+
+    def _schedule_slice(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            asyncio.get_running_loop().call_soon(self._run_slice)
+
+    def _run_slice(self) -> None:
+        """Run the callbacks, unless a coroutine has had this iteration's slice. Then lend the next slice to one."""
+        was_lent, self._is_lent = self._is_lent, False
+        if not (was_lent and self._callbacks):
+            self._run_callbacks()
+            while self._waiting and not self._is_lent:
+                if not (ready := self._waiting.popleft()).done():
+                    ready.set_result(None)
+                    self._is_lent = True
+        self._is_scheduled = False
+        if self._is_lent or self._callbacks:
+            self._schedule_slice()
+
+    def _run_callbacks(self) -> None:
+        callbacks = self._callbacks
+        if not callbacks:
+            return
+        self._ends_s = ends_s = self.clock() + SLICE_S
+        for _ in range(len(callbacks)):  # those that are scheduled meanwhile wait for the next slice
             try:
-                short.popleft()()
+                callbacks.popleft()()
             except Exception:
                 logger.exception("a scheduled callback failed")
-            if short and perf_counter() >= ends_s:
-                asyncio.get_running_loop().call_soon(self._do_short)
+            if self.clock() >= ends_s:
                 return
-
-    def _until(self) -> float:
-        """When work that begins now must yield."""
-        return max(self._ends_s, perf_counter() + FIRST_S)
-
-    def _begin_one(self) -> None:
-        waiting = self._waiting
-        while waiting:
-            turn = waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
-                break
-        self._is_scheduled = bool(waiting)
-        if waiting:
-            asyncio.get_running_loop().call_soon(self._begin_one)
 
 
 def run_to_end(steps: Steps[T]) -> T:

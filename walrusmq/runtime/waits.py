@@ -7,8 +7,7 @@ import heapq
 from collections.abc import Callable
 from typing import Any
 
-from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.time_slicer import TURN_S
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 #: The resolution of deadlines. A wait may last this much longer than requested.
 DEADLINE_GRAIN_S = 0.1
@@ -97,9 +96,10 @@ class Alarms:
     Postponing a deadline doesn't move the alarm: it fires at the old time, and is then armed again.
     """
 
-    __slots__ = ("_armed", "_heap", "_is_stopped", "_now_ms", "_ring", "_timer", "_timer_ms")
+    __slots__ = ("_armed", "_heap", "_is_stopped", "_now_ms", "_ring", "_slicer", "_timer", "_timer_ms")
 
-    def __init__(self, now_ms: Callable[[], int], ring: Callable[[str, int], None]) -> None:
+    def __init__(self, now_ms: Callable[[], int], ring: Callable[[str, int], None], slicer: TimeSlicer) -> None:
+        self._slicer = slicer
         self._now_ms = now_ms
         self._ring = ring
         self._heap: list[tuple[int, str]] = []
@@ -144,14 +144,19 @@ class Alarms:
         self._timer = asyncio.get_running_loop().call_later(delay_s, self._time_is_up)
 
     def _time_is_up(self) -> None:
-        self._timer = None
+        self._slicer.work_off(self._ring_next)
+
+    def _ring_next(self) -> bool:
+        """Ring the first alarm if it is due, or else set the timer for it and return False."""
         now_ms = self._now_ms()
-        turn_ends_s = perf_counter() + TURN_S
-        try:
-            while self._heap and self._heap[0][0] <= now_ms and perf_counter() < turn_ends_s:
-                deadline_ms, group_id = heapq.heappop(self._heap)
-                if self._armed.get(group_id) == deadline_ms:
-                    del self._armed[group_id]
-                    self._ring(group_id, now_ms)
-        finally:
+        if self._is_stopped or not self._heap or self._heap[0][0] > now_ms:
+            if self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
             self._set_timer()
+            return False
+        deadline_ms, group_id = heapq.heappop(self._heap)
+        if self._armed.get(group_id) == deadline_ms:
+            del self._armed[group_id]
+            self._ring(group_id, now_ms)
+        return True

@@ -171,7 +171,7 @@ async def test_large_responses_are_built_one_at_a_time(
     async with node_with_all_of_it(tmp_path) as one:
         monkeypatch.setattr(response_sizes.ResponseSize, "grow", noting)
         monkeypatch.setattr(response_sizes, "LARGE_ANSWER_STRUCTS", 0)
-        monkeypatch.setattr(time_slicer, "TURN_S", 0.0)
+        monkeypatch.setattr(time_slicer, "SLICE_S", 0.0)
         monkeypatch.setattr(time_slicer, "FIRST_S", 0.0)
         async with Wire(*await asyncio.open_connection(*one.writer.get_extra_info("peername"))) as two:
             await two.ask(MetadataRequest(topics=[]), 4)

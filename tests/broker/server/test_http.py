@@ -24,6 +24,7 @@ from walrusmq.broker.server.http import (
     parse_head,
 )
 from walrusmq.metrics import Metrics
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 PATIENCE_S = 10.0
 GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -34,7 +35,7 @@ async def serving(
     unready: Callable[[], list[str]] = list, warnings: Callable[[], list[str]] = list
 ) -> AsyncIterator[HttpServer]:
     metrics = Metrics("1.2.3", {0: "Produce"}, {})
-    server = HttpServer(("127.0.0.1", 0), endpoints(metrics, unready, warnings))
+    server = HttpServer(("127.0.0.1", 0), endpoints(metrics, unready, warnings, TimeSlicer()))
     await server.start()
     try:
         yield server
