@@ -211,7 +211,7 @@ class AppendQueue:
             self._settled = asyncio.get_running_loop().create_future()
             await self._settled
         self._threads.stop()
-        self._slow_writes.stop()
+        await self._slow_writes.stop()
 
     def _takes_now(self, partition: Partition, batch: memoryview) -> bool:
         """Whether the batch can be appended now. Also records whether later ones can skip this check."""

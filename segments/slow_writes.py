@@ -15,13 +15,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
+from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
 
 if TYPE_CHECKING:
-    from concurrent.futures import ThreadPoolExecutor
-
     from walrusmq.runtime.files import Files
     from walrusmq.segments.commit import StoreCounters
     from walrusmq.segments.log.handles import OpenFile
@@ -64,7 +63,7 @@ class SlowWrites:
         self._counters = counters
         self._partitions = partitions
         self._in_flight: dict[Partition, asyncio.Future[None]] = {}
-        self._executor: ThreadPoolExecutor | None = None
+        self._background = Background("walrus-writes")
         self._is_slow = False
         self._last_slow_s = 0.0
 
@@ -110,11 +109,7 @@ class SlowWrites:
             raise partition.write_failed(placed, error, now_ms) from error
         handle.pin()
         write = _Write(partition, batch, placed, handle, partition.log.position, now_ms, sender)
-        if self._executor is None:
-            from concurrent.futures import ThreadPoolExecutor
-
-            self._executor = ThreadPoolExecutor(1, thread_name_prefix="walrus-writes")
-        writing = asyncio.get_running_loop().run_in_executor(self._executor, write.run, self._files)
+        writing = self._background.run(partial(write.run, self._files))
         writing.add_done_callback(partial(self._written, write, done))
         self._in_flight[partition] = writing
         return None
@@ -124,11 +119,9 @@ class SlowWrites:
         if partition in self._in_flight:
             await asyncio.wait([self._in_flight[partition]])
 
-    def stop(self) -> None:
-        """End the thread. No write may be under way."""
-        if self._executor is not None:
-            executor, self._executor = self._executor, None
-            executor.shutdown(wait=True)
+    async def stop(self) -> None:
+        """End the thread."""
+        await self._background.stop()
 
     def _written(
         self, write: _Write, done: Callable[[Appended | KafkaError], None], writing: asyncio.Future[None]

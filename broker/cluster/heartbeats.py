@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from math import inf
@@ -22,7 +21,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -48,38 +47,34 @@ class Heartbeats:
         self._registration = registration
         self._ask = ask
         self._live_until = live_until
-        self._sending: asyncio.Task[None] | None = None
-        self._outstanding: set[asyncio.Task[None]] = set()
+        self._is_started = False
+        self._schedule = Tasks(logger)
+        self._outstanding = Tasks(logger)
 
     def start(self) -> None:
         """Start sending, unless already started."""
-        if self._sending is None:
+        if not self._is_started:
+            self._is_started = True
             session = self._registration.session
             if session.incarnation >= 0:  # the node was alone until now, and so its own controller
                 session.answered(session.beat(self._clock.monotonic()))
-            self._sending = asyncio.get_running_loop().create_task(self._send(), name="heartbeats")
+            self._schedule.every(lambda: HEARTBEAT_S, self._send, "sending a heartbeat")
 
     async def stop(self) -> None:
         """Stop sending."""
-        await end_task(self._sending)
-        for task in list(self._outstanding):
-            await end_task(task)
+        await self._schedule.end()
+        await self._outstanding.end()
 
     async def _send(self) -> None:
         session = self._registration.session
-        while True:
-            await asyncio.sleep(HEARTBEAT_S)
-            if self._me.incarnation >= 0:
-                self._live_until(inf if self._proposer.log.is_alone else session.valid_until_s)
-            controller = self._proposer.log.leader
-            if controller == NOBODY or session.incarnation < 0 or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
-                continue
-            if self._proposer.log.is_alone or self._me.node_id in self._image.removed_nodes:
-                continue
-            heartbeat = session.beat(self._clock.monotonic())
-            task = asyncio.get_running_loop().create_task(self._send_one(controller, heartbeat), name="heartbeat")
-            self._outstanding.add(task)
-            task.add_done_callback(self._outstanding.discard)
+        if self._me.incarnation >= 0:
+            self._live_until(inf if self._proposer.log.is_alone else session.valid_until_s)
+        controller = self._proposer.log.leader
+        if controller == NOBODY or session.incarnation < 0 or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
+            return
+        if self._proposer.log.is_alone or self._me.node_id in self._image.removed_nodes:
+            return
+        self._outstanding.run(self._send_one(controller, session.beat(self._clock.monotonic())), "a heartbeat")
 
     async def _send_one(self, controller: int, heartbeat: Heartbeat) -> None:
         request = NodeHeartbeatRequest(

@@ -108,7 +108,9 @@ class GroupCoordinator:
             stored = [each for each in self._log.partitions if each.log_start_offset < each.high_watermark]
             self._log.loading.update(partition.index for partition in stored)
             self._tasks.run(self._load_all(stored), f"loading {OFFSETS_TOPIC}")
-        self._tasks.run(self._expire(), "expiring offsets")
+        self._tasks.every(
+            lambda: self._settings.offsets_retention_check_interval_ms / 1000, self._expire, "expiring offsets"
+        )
 
     async def stop(self) -> None:
         """Answer all waiting requests, and stop."""
@@ -373,9 +375,7 @@ class GroupCoordinator:
         self._one_loaded.clear()
 
     async def _expire(self) -> None:
-        while True:
-            await asyncio.sleep(self._settings.offsets_retention_check_interval_ms / 1000)
-            try:
-                await self.expire_offsets()
-            except KafkaError as error:
-                logger.info("expired offsets can't be removed now: %s", error)
+        try:
+            await self.expire_offsets()
+        except KafkaError as error:
+            logger.info("expired offsets can't be removed now: %s", error)

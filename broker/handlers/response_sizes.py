@@ -33,7 +33,7 @@ class ResponseSize:
         self._size_bytes = 0
 
     async def each(self, things: Iterable[T], slicer: TimeSlicer) -> AsyncIterator[T]:
-        """Like `TimeSlicer.each`. Once the response is large, this also waits until no other large one is being built."""
+        """Like `TimeSlicer.each`. Once the response is large, this also waits until no other large one is built."""
         async for thing in slicer.each(things):
             yield thing
             if self._structs > LARGE_ANSWER_STRUCTS or self._size_bytes > LARGE_ANSWER_BYTES:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
+from walrusmq.runtime.background import Background
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
 
@@ -93,5 +93,8 @@ class ReadyPage:
 
 async def import_in_thread(module: str) -> None:
     """Import ``module`` without holding the loop, and leave no thread behind."""
-    with ThreadPoolExecutor(1, thread_name_prefix="walrusmq-import") as executor:
-        await asyncio.get_running_loop().run_in_executor(executor, import_module, module)
+    background = Background("walrusmq-import")
+    try:
+        await background.run(partial(import_module, module))
+    finally:
+        await background.stop()

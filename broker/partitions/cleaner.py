@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
@@ -53,7 +53,7 @@ class Cleaner:
         self._store = store
         self._led = led
         self._metrics = metrics
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(logger)
         self._is_at_work = asyncio.Lock()
         self._rounds: CompactionRounds | None = None
         self._failed_until_s: dict[Partition, float] = {}
@@ -62,11 +62,11 @@ class Cleaner:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._task = asyncio.create_task(self._run(), name="cleaner")
+        self._tasks.every(self._backoff_s, self._look, "a compaction round")
 
     async def stop(self) -> None:
         """Abandon the current round, and stop."""
-        await end_task(self._task)
+        await self._tasks.end()
         if self._rounds is not None:
             await self._rounds.stop()
 
@@ -81,21 +81,15 @@ class Cleaner:
                 if due is not None:
                     await self._loaded_rounds().run(due)
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S))
-            try:
-                async with self._is_at_work:
-                    await self._look()
-            except Exception:
-                logger.exception("a compaction round failed; retrying at the next interval")
+    def _backoff_s(self) -> float:
+        return max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
 
     async def _look(self) -> None:
-        self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
-        self._waiting = {each for each in self._waiting if not each.is_gone}
-        wanted = list(self._compacted())
-        if wanted:
-            await self._compact(wanted)
+        async with self._is_at_work:
+            self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
+            self._waiting = {each for each in self._waiting if not each.is_gone}
+            if wanted := list(self._compacted()):
+                await self._compact(wanted)
 
     def _compacted(self) -> Iterator[tuple[Partition, Compaction]]:
         """The partitions of compacted topics, except those that failed recently."""

@@ -7,7 +7,6 @@ leader compacts it once they have all arrived.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -55,7 +54,7 @@ class Colocation:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._tasks.run(self._run(), "colocation")
+        self._tasks.every(self._pause_s, self._look, "the check for segments that other nodes need")
 
     def send_now(self, partition: Partition) -> None:
         """Start sending the segments of a compacted partition that has just moved to another node."""
@@ -68,16 +67,12 @@ class Colocation:
         """Abandon the current copy, and stop."""
         await self._tasks.end()
 
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_PAUSE_S))
-            if len(self._image.nodes) > 1:
-                try:
-                    await self._look()
-                except Exception:
-                    logger.exception("couldn't check which segments other nodes need; retrying at the next interval")
+    def _pause_s(self) -> float:
+        return max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_PAUSE_S)
 
     async def _look(self) -> None:
+        if len(self._image.nodes) <= 1:
+            return
         async for topic in self._slicer.each(list(self._image.topics.values())):
             if not is_compacted(topic, self._settings):
                 continue

@@ -5,10 +5,8 @@ Each rewritten segment takes effect once the metadata log records it, so a round
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
@@ -16,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from walrusmq.broker.metadata.commands import CompactSegment
 from walrusmq.broker.metadata.image import StaleCompaction
 from walrusmq.protocol.errors import UnknownTopicId
-from walrusmq.runtime.background import Pace
+from walrusmq.runtime.background import Background, Pace
 from walrusmq.segments.compacted_files import (
     CompactedFiles,
     first_timestamp,
@@ -81,7 +79,7 @@ class CompactionRounds:
         self._proposer = proposer
         self._store = store
         self._metrics = metrics
-        self._executor = ThreadPoolExecutor(1, thread_name_prefix="walrus-cleaner")
+        self._background = Background("walrus-cleaner")
         self._pace = Pace()
         self._cleaned_offsets: dict[Partition, int] = {}
         self._generations: dict[tuple[Partition, int], int] = {}
@@ -89,8 +87,7 @@ class CompactionRounds:
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
         self._pace.stop()
-        await self._run_aside(lambda: None)
-        self._executor.shutdown()
+        await self._background.stop()
 
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
@@ -104,11 +101,11 @@ class CompactionRounds:
         folder, now_ms = partition.log.folder, self._clock.now_ms()
         cleaned_offset = self._cleaned_offsets.get(partition)
         if cleaned_offset is None:
-            cleaned_offset = await self._run_aside(partial(read_cleaned_offset, self._store.files, folder))
+            cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder))
             self._cleaned_offsets[partition] = cleaned_offset
         sealed = list(partition.chain.sealed)
         if rules.min_lag_ms:
-            sealed = await self._run_aside(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
+            sealed = await self._background.run(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
         plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
         if not plan.dirty:
             return None
@@ -116,7 +113,7 @@ class CompactionRounds:
             if rules.max_lag_ms == FOREVER:
                 return None
             work = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
-            if await self._run_aside(work) > now_ms - rules.max_lag_ms:  # without a timestamp, it may be overdue
+            if await self._background.run(work) > now_ms - rules.max_lag_ms:  # without a timestamp, it may be overdue
                 return None
         return DueRound(partition, rules, plan, cleaned_offset)
 
@@ -139,7 +136,9 @@ class CompactionRounds:
         except _SegmentsGone:
             return
         self._cleaned_offsets[partition] = cleaned_offset = max(newest.end_offset, due.cleaned_offset)
-        await self._run_aside(partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset))
+        await self._background.run(
+            partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset)
+        )
         old_bytes = _bytes_before(before, cleaned_offset)
         new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
         self._metrics.compactions += 1
@@ -204,7 +203,7 @@ class CompactionRounds:
                 )
             )
         except (StaleCompaction, UnknownTopicId) as error:
-            await self._run_aside(partial(partition.log.folder.remove_log, facts.id, generation))
+            await self._background.run(partial(partition.log.folder.remove_log, facts.id, generation))
             raise _SegmentsGone from error
         if partition.is_gone and not compacted.size_bytes:  # it moved meanwhile, so nothing else removes the files
             self._store.drop_held(HeldSegment(partition.topic, partition.topic_id, partition.index, facts))
@@ -212,15 +211,12 @@ class CompactionRounds:
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
         """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed or has moved."""
         try:
-            return await self._run_aside(work)
+            return await self._background.run(work)
         except FileNotFoundError as error:
             here = {facts.id for facts in partition.chain.sealed if self._store.holds(facts)}
             if all(facts.id in here for facts in segments):
                 raise
             raise _SegmentsGone from error
-
-    async def _run_aside(self, work: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
 
 def _dated(

@@ -66,8 +66,19 @@ class LedPartitions:
     """
 
     __slots__ = (
-        "_configs", "_hand_overs", "_image", "_me", "_rollovers", "_settings", "_store", "_tasks", "_slicer", "by_id",
-        "by_name", "is_starting", "traffic",
+        "_configs",
+        "_hand_overs",
+        "_image",
+        "_me",
+        "_rollovers",
+        "_settings",
+        "_slicer",
+        "_store",
+        "_tasks",
+        "by_id",
+        "by_name",
+        "is_starting",
+        "traffic",
     )  # fmt: skip
 
     def __init__(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import SetFeatureLevel
@@ -53,20 +52,12 @@ class Monitor:
     def start(self) -> None:
         """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
         self._last_retention_s = self._clock.monotonic()
-        self._tasks.run(self._repeat(self._check_segments), "monitor")
-        self._tasks.run(self._repeat(self._check_retention), "retention")
+        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_segments, "a segment check")
+        self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._check_retention, "a retention check")
 
     async def stop(self) -> None:
         """Stop checking."""
         await self._tasks.end()
-
-    async def _repeat(self, check: Callable[[], Awaitable[None]]) -> None:
-        while True:
-            await asyncio.sleep(self._settings.monitor_check_ms / 1000)
-            try:
-                await check()
-            except Exception:
-                logger.exception("a segment check failed; retrying in %d ms", self._settings.monitor_check_ms)
 
     async def _check_segments(self) -> None:
         await self._check_rollovers()

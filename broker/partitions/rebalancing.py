@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower, ReplicaNotAvailable, RequestTimedOut
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -40,31 +39,22 @@ class Rebalancing:
         self._requested = requested
         self._slicer = slicer
         self._balance: Balance | None = None
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(logger)
 
     def start(self) -> None:
         """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
-        if not self._settings.auto_leader_rebalance_enable:
-            return
-        self._task = asyncio.get_running_loop().create_task(self._run(), name="rebalancing")
+        if self._settings.auto_leader_rebalance_enable:
+            self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._look, "the leader balance check")
 
     async def stop(self) -> None:
         """Stop checking."""
-        await end_task(self._task)
-
-    async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(self._settings.monitor_check_ms / 1000)
-            log = self._proposer.log
-            if log.is_alone or not log.core.may_serve:
-                self._balance = None
-                continue
-            try:
-                await self._look()
-            except Exception:
-                logger.exception("the leader balance check failed; retrying at the next interval")
+        await self._tasks.end()
 
     async def _look(self) -> None:
+        log = self._proposer.log
+        if log.is_alone or not log.core.may_serve:
+            self._balance = None
+            return
         if self._balance is None:
             from walrusmq.broker.metadata.balance import Balance
 

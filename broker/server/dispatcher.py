@@ -56,8 +56,15 @@ class Dispatcher:
     """Serves requests with the handlers of a table."""
 
     __slots__ = (
-        "_metrics", "_modules", "_monotonic", "_new_context", "_new_route", "_request_counts", "_routes", "_tasks",
+        "_metrics",
+        "_modules",
+        "_monotonic",
+        "_new_context",
+        "_new_route",
+        "_request_counts",
+        "_routes",
         "_slicer",
+        "_tasks",
     )  # fmt: skip
 
     def __init__(

@@ -59,8 +59,8 @@ def handles(request: type) -> Callable[[FunctionType], FunctionType]:
     It takes the request and a Context and returns the response (or an EncodedResponse), a Deferred of it, or is a
     coroutine function. Views into the request's bytes (``records``) are valid until it returns or first awaits.
 
-    A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing holds
-    up the event loop.
+    A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing
+    holds up the event loop.
     """
 
     def register(function: FunctionType) -> FunctionType:

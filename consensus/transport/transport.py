@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
 import random
@@ -29,6 +28,7 @@ from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -72,9 +72,9 @@ class Transport:
         )
         self._links: dict[int, dict[Purpose, Link]] = {}
         self._up: set[Link] = set()
-        self._ending: set[asyncio.Task[None]] = set()
+        self._ending = Tasks(logger)
         self._dialed: set[DialedConnection] = set()
-        self._ticker: asyncio.Task[None] | None = None
+        self._ticker = Tasks(logger)
         self._is_stopping = False
 
     async def start(self, listening: socket.socket | None = None) -> Address:
@@ -83,19 +83,15 @@ class Transport:
         Raises OSError, SecretNeeded.
         """
         address = Address(*await self._acceptor.start(*self._listen, listening))
-        self._ticker = asyncio.get_running_loop().create_task(self._tick(), name="transport")
+        self._ticker.every(lambda: self._times.check_ms / 1000, self._check, "checking the connections to other nodes")
         return address
 
     async def stop(self) -> None:
         """Close all connections, and don't reconnect. Unanswered requests fail."""
         self.set_peers({})
         self._is_stopping = True
-        if self._ticker is not None:
-            self._ticker.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._ticker
-        while self._ending:
-            await asyncio.wait(self._ending)
+        await self._ticker.end()
+        await self._ending.wait()
         for connection in list(self._dialed):
             connection.fail(PeerUnreachable("this node is stopping"))
         for _ in range(ABORT_TURNS):
@@ -151,9 +147,7 @@ class Transport:
 
     def _end(self, link: Link) -> None:
         link.stop()
-        task = asyncio.get_running_loop().create_task(link.ended(), name=f"end of a link to node {link.node_id}")
-        self._ending.add(task)
-        task.add_done_callback(self._ending.discard)
+        self._ending.run(link.ended(), f"ending the link to node {link.node_id}")
 
     def is_up(self, node_id: int, purpose: Purpose = Purpose.CONTROL) -> bool:
         """Whether the node is connected now."""
@@ -250,15 +244,7 @@ class Transport:
     def _now_ms(self) -> float:
         return self._monotonic() * 1000
 
-    async def _tick(self) -> None:
-        while True:
-            await asyncio.sleep(self._times.check_ms / 1000)
-            try:
-                self._check()
-            except Exception:
-                logger.exception("failed to check the connections to other nodes")
-
-    def _check(self) -> None:
+    async def _check(self) -> None:
         now_ms = self._now_ms()
         for connection in list(self._dialed):
             connection.check(now_ms)

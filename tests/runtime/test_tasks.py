@@ -1,14 +1,15 @@
-"""Concurrent callers share one run of the same work."""
+"""Periodic work survives its failures, and concurrent callers share one run of the same work."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
 
-from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.tasks import SharedWork, Tasks
 
 
 class Work:
@@ -75,3 +76,19 @@ def test_all_callers_get_the_error_and_the_next_call_starts_again() -> None:
         assert await shared.outcome("a", well) == 1
 
     run(scenario)
+
+
+@pytest.mark.asyncio
+async def test_periodic_work_is_repeated_after_a_failure_until_it_is_ended(caplog: pytest.LogCaptureFixture) -> None:
+    tasks, runs = Tasks(logging.getLogger("test")), asyncio.Queue()
+
+    async def work() -> None:
+        runs.put_nowait(None)
+        raise OSError("no room")
+
+    tasks.every(lambda: 0, work, "the check")
+    for _ in range(3):
+        await asyncio.wait_for(runs.get(), 5)
+    await tasks.end()
+    assert len(tasks) == 0
+    assert caplog.messages[:3] == ["the check failed; retrying at the next interval"] * 3

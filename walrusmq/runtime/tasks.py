@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -20,7 +20,7 @@ async def end_task(task: asyncio.Task[Any] | None) -> None:
 
 
 class Tasks:
-    """Fire-and-forget tasks. Failures are logged."""
+    """The background tasks of one owner, who ends them all together. Failures are logged."""
 
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
@@ -31,6 +31,27 @@ class Tasks:
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._running.add(task)
         task.add_done_callback(self._ended)
+
+    def __len__(self) -> int:
+        return len(self._running)
+
+    def every(self, interval_s: Callable[[], float], work: Callable[[], Awaitable[None]], name: str) -> None:
+        """Repeat the work, even if it fails, with a pause before each run. The interval may change, as settings do."""
+
+        async def repeat() -> None:
+            while True:
+                await asyncio.sleep(interval_s())
+                try:
+                    await work()
+                except Exception:
+                    self._logger.exception("%s failed; retrying at the next interval", name)
+
+        self.run(repeat(), name)
+
+    async def wait(self) -> None:
+        """Wait until all tasks have ended by themselves."""
+        while self._running:
+            await asyncio.wait(self._running)
 
     async def end(self) -> None:
         """Cancel all tasks, and wait for them."""
