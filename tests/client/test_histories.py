@@ -45,7 +45,7 @@ class History:
         self.cluster, self.admin, self.chance = cluster, admin, random.Random(seed)
         self.address, self.topic = cluster.bootstrap_servers, f"history-{seed}"
         self.numbers = itertools.count()
-        self.handled = set()
+        self.handled, self.followed = set(), set()
         self.sends = {}
         """The outcome of each value that was sent since the topic was last created: an error, or where it is."""
         self.last_commits = {}
@@ -163,6 +163,12 @@ class History:
         await self.send()
         await asyncio.to_thread(broker.restart)
 
+    async def follow(self):
+        """One consumer without a group runs through the whole history."""
+        async with Consumer(self.address, self.topic) as consumer:
+            async for record in consumer:
+                self.followed.add(record.value)
+
     async def stored(self):
         async with Consumer(self.address, self.topic) as consumer:
             return [record async for record in consumer.read(until="end")]
@@ -186,6 +192,9 @@ class History:
     async def run(self):
         await self.create_topic()
         await self.open_producer()
+        following = asyncio.create_task(self.follow())
+        await self.producer.send(self.topic, b"first")
+        await until(lambda: self.followed)
         weights = {
             self.send: 10,
             self.join: 12,
@@ -203,16 +212,19 @@ class History:
                 await asyncio.sleep(self.chance.choice([0, 0.01, 0.03]))
             await self.finish_sending()
             await asyncio.gather(*(self.producer.send(self.topic, b"key %d" % n, key=b"%d" % n) for n in range(20)))
+            values = {record.value for record in await self.stored()}
+            await until(lambda: following.result() if following.done() else values <= self.followed)
         finally:
+            following.cancel()
             for task, _ in self.members:
                 task.cancel()
-            await asyncio.gather(*(task for task, _ in self.members), return_exceptions=True)
+            await asyncio.gather(following, *(task for task, _ in self.members), return_exceptions=True)
             await self.producer.close()
         await self.check_sends()
         await self.check_commits()
         async with Consumer(self.address, self.topic, group=self.topic, **QUICK) as consumer:
             self.handled.update([record.value async for record in consumer.read(until="end")])
-        assert {record.value for record in await self.stored()} <= self.handled
+        assert values <= self.handled
 
 
 @pytest.mark.parametrize("seed", seeds(4, 200))
