@@ -40,15 +40,24 @@ def apis() -> str:
     )
 
 
+def allowed(setting: Setting | TopicConfig) -> str:
+    """The values of a setting, without the words that most rows would repeat."""
+    return re.sub(r"^a whole number (from|of) ", "", re.sub(r"^host:port, or .*", "an address", setting.type.allowed))
+
+
+def default(setting: Setting) -> str:
+    text = setting.render(setting.default)
+    return "unset" if text is None else f"`{text}`"
+
+
 def topic_configs() -> str:
-    """Each topic setting that has an effect."""
-    return table(
-        ("setting", "allowed", "default from", "meaning"),
-        (
-            (f"`{config.name}`", config.type.allowed, f"`{config.node_config}`", config.documentation)
-            for config in TOPIC_CONFIGS.values()
-        ),
-    )
+    """Each topic setting that has an effect, with the node setting that is its default."""
+
+    def row(config: TopicConfig) -> tuple[str, ...]:
+        node = SETTINGS[config.node_config]
+        return f"`{config.name}`", f"`{node.name}`", default(node), allowed(config), config.documentation
+
+    return table(("topic setting", "node setting", "default", "allowed", "meaning"), map(row, TOPIC_CONFIGS.values()))
 
 
 def topic_configs_without_effect() -> str:
@@ -64,8 +73,11 @@ def settings_without_effect() -> str:
 def refused_settings() -> str:
     """Kafka's settings that may only have one value, with the reasons."""
     every = (*SETTINGS_WITHOUT_EFFECT.values(), *TOPIC_CONFIGS_WITHOUT_EFFECT.values())
-    fixed = [(f"`{each.name}`", each.type.allowed) for each in every if isinstance(each.type, Fixed)]
-    return table(("setting", "must be"), sorted(fixed))
+    fixed: dict[str, list[Setting | TopicConfig]] = {}
+    for each in every:
+        if isinstance(each.type, Fixed):
+            fixed.setdefault(each.type.allowed, []).append(each)
+    return table(("settings", "must be"), sorted((names(group).strip(), value) for value, group in fixed.items()))
 
 
 def names(of: Iterable[Setting | TopicConfig]) -> str:
@@ -74,20 +86,15 @@ def names(of: Iterable[Setting | TopicConfig]) -> str:
 
 
 def settings() -> str:
-    """Each setting of a node."""
+    """Each setting of a node, except for those that `topic_configs` lists."""
+    listed = {config.node_config for config in TOPIC_CONFIGS.values()}
 
     def row(setting: Setting) -> tuple[str, ...]:
-        default = setting.render(setting.default)
-        return (
-            f"`{setting.name}`",
-            "unset" if default is None else f"`{default}`",
-            setting.type.allowed,
-            "yes" if setting.is_kafkas else "",
-            "yes" if setting.is_changeable else "",
-            setting.meaning,
-        )
+        flags = ("yes" if flag else "" for flag in (setting.is_kafkas, setting.is_changeable))
+        return f"`{setting.name}`", default(setting), allowed(setting), *flags, setting.meaning
 
-    return table(("setting", "default", "allowed", "Kafka's", "at run time", "meaning"), map(row, SETTINGS.values()))
+    rows = (row(setting) for name, setting in SETTINGS.items() if name not in listed)
+    return table(("setting", "default", "allowed", "Kafka's", "at run time", "meaning"), rows)
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:

@@ -71,7 +71,7 @@ REQUEST_PHASES = Metric(
 BYTES_RECEIVED = Metric("walrus_bytes_received_total", Kind.COUNTER, "Bytes received from clients.")
 BYTES_SENT = Metric("walrus_bytes_sent_total", Kind.COUNTER, "Bytes sent to clients.")
 BUFFERED_BYTES = Metric(
-    "walrus_buffered_bytes", Kind.GAUGE, "Bytes held in memory for clients: unfinished requests and unsent responses."
+    "walrus_buffered_bytes", Kind.GAUGE, "Bytes held in memory for clients: unfinished requests and queued batches."
 )
 
 CONNECTIONS = Metric("walrus_connections", Kind.GAUGE, "Open client connections.")

@@ -238,8 +238,8 @@ class Settings(TopicDefaults):
     max_unanswered_bytes: int = ours(
         Integer(1),
         16_777_216,
-        "The maximum number of bytes in progress or unsent on one connection. The node stops reading from it until "
-        "some requests are answered.",
+        "The maximum number of bytes in the requests in progress on one connection. The node stops reading from it "
+        "until some are answered.",
     )
     max_buffered_bytes: int = ours(
         Integer(1, MAX_INT64),

@@ -82,8 +82,8 @@ def a_row(verdict: Verdict) -> Row:
 
 def test_a_table_round_trips_through_the_page() -> None:
     table = {"one": a_row(Verdict.PASS), "other": a_row(Verdict.MISSING)}
-    table["other"].add("groups", Outcome(Verdict.NOT_IN_CLIENT, "it has no groups, and says so"))
-    assert documented(renewed("# Page\n<!-- measured: clients -->\n<!-- end -->\nmore\n", table)) == table
+    table["other"].add("groups", Outcome(Verdict.MISSING, "it has no groups, and says so"))
+    assert documented(renewed(PAGE.read_text(), table)) == table
 
 
 @pytest.mark.parametrize("verdict", [Verdict.MISSING, Verdict.NOT_IN_CLIENT])

@@ -265,7 +265,7 @@ class Cluster:
             return error
         message = (
             f"{error.message}. The cluster advertises this address for node {node.node_id}. If it is wrong for "
-            "this machine, change the broker's advertised address (advertised.listen, Kafka: advertised.listeners)"
+            "this machine, change the broker's advertised address (advertised.listener, Kafka: advertised.listeners)"
         )
         return ConnectError(error.reason, error.address, message)
 

@@ -21,7 +21,7 @@ from clients.compat.scenarios import FEATURES
 from support.clusters import GATEWAY_ONLY, cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"
-BLOCK = re.compile(r"(<!-- measured: clients -->\n).*?(<!-- end -->)", re.DOTALL)
+BLOCK = re.compile(r"(<!-- measured: (clients|remarks) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
 @dataclass(slots=True)
@@ -47,11 +47,11 @@ def cells(line: str) -> list[str]:
 
 def documented(page: str) -> Table:
     """Parse the table in a page."""
-    block = BLOCK.search(page)
-    assert block, "the page has no place for the table"
+    blocks = "\n".join(block[0] for block in BLOCK.finditer(page))
+    assert blocks, "the page has no place for the table"
     table: Table = {}
     header: list[str] = []
-    for line in block[0].splitlines():
+    for line in blocks.splitlines():
         if line.startswith("| client"):
             header = cells(line)
         elif line.startswith("| ") and header and not line.startswith("| ---"):
@@ -62,22 +62,22 @@ def documented(page: str) -> Table:
     return table
 
 
-def rendered(table: Table) -> str:
-    """Format the table for the page, with the remarks below it."""
+def rendered(table: Table) -> dict[str, str]:
+    """The page's two blocks: the table, and the remarks that say more than their cells."""
     lines = [["client", "version", *FEATURES], ["---"] * (2 + len(FEATURES))]
     lines += [[name, row.version, *(row.verdicts[feature] for feature in FEATURES)] for name, row in table.items()]
     remarks = [
         f"- {name}, {feature}: {row.remarks[feature]}\n"
         for feature in FEATURES
         for name, row in table.items()
-        if feature in row.remarks
+        if feature in row.remarks and row.verdicts[feature] != Verdict.NOT_IN_CLIENT.value
     ]
-    return "".join(f"| {' | '.join(line)} |\n" for line in lines) + "\n" + "".join(remarks)
+    return {"clients": "".join(f"| {' | '.join(line)} |\n" for line in lines), "remarks": "".join(remarks)}
 
 
 def renewed(page: str, table: Table) -> str:
     """The page with its table replaced."""
-    return BLOCK.sub(lambda block: f"{block[1]}\n{rendered(table)}\n{block[2]}", page)
+    return BLOCK.sub(lambda block: f"{block[1]}\n{rendered(table)[block[2]]}\n{block[3]}", page)
 
 
 def worse(before: Table, now: Table) -> list[str]:
@@ -124,7 +124,7 @@ def main(arguments: Sequence[str]) -> int:
     ):
         addresses = [node.gateway or node.bootstrap for node in nodes.nodes.values()]
         table, absent = measure_all(addresses, Workshop(Path(folder) / "workshop"))
-    print(rendered(with_absent_rows(table, before)), end="")
+    print(*rendered(with_absent_rows(table, before)).values(), sep="\n", end="")
     for name, reason in absent.items():
         print(f"not run here, its row is as it was: {name}: {reason}")
     if options.write:
