@@ -19,8 +19,8 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
+from walrusmq.client.client_thread import Call, ClientThread
 from walrusmq.client.listeners import Partitions, inside_a_listener
-from walrusmq.client.loop_thread import Call, LoopThread
 from walrusmq.client.progress import THREAD
 from walrusmq.client.records import K, Record, V
 
@@ -50,14 +50,14 @@ class Blocking(Generic[C]):
     """An asyncio client, and the thread in which it runs."""
 
     _client: C
-    _thread: LoopThread | None = None
+    _thread: ClientThread | None = None
 
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
         if self._thread is not None:
             self._thread.check_caller()
             return
-        self._thread = LoopThread.open(f"walrusmq {type(self).__name__}")
+        self._thread = ClientThread.open(f"walrusmq {type(self).__name__}")
         try:
             self._run(self._client.start())
         except BaseException:
@@ -81,7 +81,7 @@ class Blocking(Generic[C]):
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         thread = self._thread
-        if thread is None or thread.is_inherited:
+        if thread is None or thread.is_forked:
             return
         thread.check_caller()
         try:
@@ -90,7 +90,7 @@ class Blocking(Generic[C]):
             self._stop()
 
     def _run(self, work: Coroutine[Any, Any, R], undo: Callable[[], None] | None = None) -> R:
-        """Run work in the client's event loop, and wait for it. For ``undo``, see `LoopThread.wait_for`."""
+        """Run work in the client's event loop, and wait for it. For ``undo``, see `ClientThread.wait_for`."""
         thread = self._thread
         if thread is None:
             work.close()
@@ -128,7 +128,7 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
 class DeliveryFuture(Future[client.RecordMetadata]):
     """A delivery that threads can wait for. As with a delivery, `flush` raises only errors that nobody has seen."""
 
-    def __init__(self, delivery: client.Delivery, thread: LoopThread | None = None) -> None:
+    def __init__(self, delivery: client.Delivery, thread: ClientThread | None = None) -> None:
         super().__init__()
         self._thread = thread
         self.set_running_or_notify_cancel()
@@ -239,7 +239,7 @@ class Exit:
                 log.error("the program has ended, and records were lost: %s", error)
 
     def _open(self) -> list[Producer]:
-        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_inherited]
+        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_forked]
 
 
 _exit = Exit()

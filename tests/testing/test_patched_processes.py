@@ -16,7 +16,7 @@ import time_machine
 from confluent_kafka import Consumer, Producer
 from freezegun import freeze_time
 
-from walrusmq.testing import Broker, Cluster, loop_thread
+from walrusmq.testing import Broker, Cluster, broker_thread
 
 TIMEOUT_S = 30
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
@@ -172,7 +172,7 @@ def test_no_call_waits_for_ever_for_a_stuck_broker(call: str, monkeypatch: pytes
         thread = broker._thread
         thread.submit(stick())
         with monkeypatch.context() as patch:
-            patch.setattr(loop_thread, "ANSWER_S", 0.01)
+            patch.setattr(broker_thread, "ANSWER_S", 0.01)
             with pytest.raises(TimeoutError, match="didn't answer"):
                 getattr(broker, call)()
         may_go_on.set()

@@ -171,13 +171,13 @@ class Cluster:
             raise
 
     @property
-    def is_inherited(self) -> bool:
+    def is_forked(self) -> bool:
         """Whether this process is a fork of the one that started the client. The connections are the parent's."""
         return self._loop is not None and self._pid != os.getpid()
 
     def check_caller(self) -> None:
         """Raise Closed if the caller would wait for an event loop that isn't its own."""
-        if self.is_inherited:
+        if self.is_forked:
             raise Closed(FORKED)
         if self._loop is not None and not self._is_closed and asyncio._get_running_loop() is not self._loop:
             advice = "create one in each loop, or use walrusmq.blocking"
@@ -203,7 +203,7 @@ class Cluster:
 
     async def close(self) -> None:
         """Close all connections."""
-        if self.is_inherited:
+        if self.is_forked:
             return
         self._is_closed = True
         tasks = list(self._tasks)

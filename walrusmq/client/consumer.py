@@ -183,7 +183,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
         The record in progress isn't committed, so the group gets it again. If you have handled it, call `commit` first.
         """
-        if self._cluster.is_inherited:
+        if self._cluster.is_forked:
             return
         self._listeners.refuse_inside()
         self._cluster.check_caller()

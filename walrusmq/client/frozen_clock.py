@@ -21,15 +21,3 @@ def cannot_wait(problem: object) -> Timeout:
     error = Timeout(f"{problem}. The clock is frozen, so the client can't wait: {ADVICE}")
     error.is_retriable = False
     return error
-
-
-def real_time() -> float:
-    """A monotonic clock that neither freezegun nor time-machine stops."""
-    return time.clock_gettime(time.CLOCK_MONOTONIC)
-
-
-class RealTimeLoop(asyncio.SelectorEventLoop):
-    """A loop whose timers fire even while the clock is frozen."""
-
-    def time(self) -> float:
-        return real_time()

@@ -133,7 +133,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
 
         If it is cancelled, the pending records fail, and their number is logged.
         """
-        if self._watch is None or self._watch.is_inherited:
+        if self._watch is None or self._watch.is_forked:
             return
         sender = self._own_sender()
         self._is_closed = True

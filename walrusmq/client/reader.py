@@ -12,13 +12,14 @@ from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.fetcher import Fetcher
-from walrusmq.client.frozen_clock import cannot_wait, is_frozen, real_time
+from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.positions import GROUP, USER, Position
 from walrusmq.client.progress import Progress
 from walrusmq.client.records import Record
 from walrusmq.client.topic_watch import TopicWatch
+from walrusmq.runtime.clock import perf_counter
 
 log = logging.getLogger("walrusmq.client")
 
@@ -168,8 +169,8 @@ class Reader:
 
     async def _has_records_soon(self, timeout_s: float) -> bool:
         """No timer fires while the clock is frozen, but every response to a fetch ends a wait."""
-        deadline = real_time() + timeout_s
-        while not self.fetcher.readable and real_time() < deadline:
+        deadline = perf_counter() + timeout_s
+        while not self.fetcher.readable and perf_counter() < deadline:
             if not any(each.wants_more for each in self.fetcher.positions.values()):
                 raise cannot_wait("no partition is being read")
             await self.fetcher.change()

@@ -20,7 +20,7 @@ class Watch:
     """Belongs to a started producer. It logs what is left when the producer, its event loop or the program ends."""
 
     def __init__(self, accumulator: Accumulator) -> None:
-        self.is_inherited = False
+        self.is_forked = False
         """Whether this process is a fork of the one that started the producer. The records are the parent's."""
         self._accumulator = accumulator
         self._loop = asyncio.get_running_loop()
@@ -42,7 +42,7 @@ class Watch:
 
     def check_caller(self) -> None:
         """Raise Closed if the caller would wait for an event loop that isn't its own."""
-        if self.is_inherited:
+        if self.is_forked:
             raise Closed("the producer was started before the process forked: create a new one in each process")
         with suppress(RuntimeError):
             if asyncio.get_running_loop() is self._loop:
@@ -59,7 +59,7 @@ class Watch:
 
     def _report(self, why: str) -> None:
         had_ended, self._has_ended = self._has_ended, True
-        if had_ended or self.is_inherited:
+        if had_ended or self.is_forked:
             return
         losses = self._accumulator.losses
         if pending := self._accumulator.count:
@@ -68,7 +68,7 @@ class Watch:
             log.error("%s, and nobody has seen that %d records failed: %s", why, losses.count, losses.first_error())
 
     def _disown(self) -> None:
-        self.is_inherited = True
+        self.is_forked = True
         self._accumulator.allow(0)
 
 

@@ -19,12 +19,12 @@ from walrusmq.broker.settings import Settings
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing import maintenance
+from walrusmq.testing.broker_thread import ANSWER_S, BrokerThread, Forked
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.contents import Contents, Group, Member, Span
 from walrusmq.testing.disk import TemporaryDisk
 from walrusmq.testing.faults import Fault, FaultPlan, Request
 from walrusmq.testing.groups import delete_groups, expire_session, groups_of, rebalance
-from walrusmq.testing.loop_thread import ANSWER_S, Forked, LoopThread
 from walrusmq.testing.records import records_of, spans_of
 from walrusmq.testing.topics import create_topic, delete_topics, plain_configs
 
@@ -63,7 +63,7 @@ class Broker(Contents):
         self._settings = {**DEFAULTS, "listen": f"127.0.0.1:{port}"}
         self._settings |= {name.replace("_", "."): value for name, value in settings.items()}
         self._asserts_faults_used = assert_faults_used
-        self._thread: LoopThread | None = None
+        self._thread: BrokerThread | None = None
         self._node: Node | None = None
         self._ending: Node | None = None
         """The node that is stopping. If that wait is interrupted, the next one takes over."""
@@ -287,10 +287,10 @@ class Broker(Contents):
         if self._asserts_faults_used and unused and error_type is None:
             raise AssertionError(f"planned faults didn't happen: {'; '.join(map(repr, unused))}")
 
-    def _start(self) -> tuple[LoopThread, Future[None]]:
+    def _start(self) -> tuple[BrokerThread, Future[None]]:
         if self._thread is not None:
             raise RuntimeError("this broker is already running")
-        folder, thread = _Folder(), LoopThread("walrusmq-broker")
+        folder, thread = _Folder(), BrokerThread("walrusmq-broker")
         thread.start()
         self._folder, self._thread = folder, thread
         return thread, thread.submit(self._begin(folder.name))

@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from walrusmq.testing.broker import Broker
-from walrusmq.testing.loop_thread import LoopThread
+from walrusmq.testing.broker_thread import BrokerThread
 from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True
@@ -85,7 +85,7 @@ class Cluster(OverTheWire):
             stack.callback(self._stop_all, (first, *others))
             with _without_warnings([first] if len(others) > 1 else []):  # that two nodes are too few
                 self._at_once(Broker.start, others)
-            self._thread = LoopThread("walrusmq-client")
+            self._thread = BrokerThread("walrusmq-client")
             self._thread.start()
             stack.callback(self._thread.stop)
             self.brokers = (first, *others)

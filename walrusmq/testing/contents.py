@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.testing.broker_thread import Forked
 from walrusmq.testing.clock import real_now_ms
-from walrusmq.testing.loop_thread import Forked
 
 if TYPE_CHECKING:
     from walrusmq.client import RecordMetadata

@@ -10,8 +10,8 @@ from walrusmq.client import Admin, Consumer
 from walrusmq.client.addresses import plain_addresses
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
+from walrusmq.testing.broker_thread import BrokerThread
 from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Group, Member, Span
-from walrusmq.testing.loop_thread import LoopThread
 from walrusmq.testing.topics import plain_configs
 
 __tracebackhide__ = True
@@ -22,7 +22,7 @@ T = TypeVar("T")
 class OverTheWire(Contents):
     """Uses a client in a separate thread, so that it also works while an event loop is running."""
 
-    _thread: LoopThread | None = None
+    _thread: BrokerThread | None = None
 
     def create_topic(self, name: str, *, partitions: int | None = None, **configs: object) -> None:
         """Create a topic, which can be used at once. Raises BrokerError."""
@@ -88,7 +88,7 @@ class ExistingBroker(OverTheWire):
         self._groups: set[str] = set()
 
     def __enter__(self) -> ExistingBroker:
-        self._thread = LoopThread("walrusmq-client")
+        self._thread = BrokerThread("walrusmq-client")
         self._thread.start()
         try:
             self._topics, self._groups = self._ask(_names)

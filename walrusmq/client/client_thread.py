@@ -1,18 +1,17 @@
-"""An event loop in a thread of its own, and calls into it that can't hang: the engine of the blocking clients."""
+"""The thread of the blocking clients, and calls into it that can't hang."""
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
 import logging
-import os
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from walrusmq.client.errors import FORKED, ClientError, Closed
-from walrusmq.client.frozen_clock import RealTimeLoop
+from walrusmq.runtime.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
 """The wait for tasks that are still running when a loop stops. They are cancelled, and usually end at once."""
@@ -70,23 +69,19 @@ class Call(Generic[R]):
         return task is not None and task.done() and not task.cancelled() and task.exception() is None
 
 
-class LoopThread:
+class ClientThread(LoopThread):
     """A running loop. Under gevent, threads are greenlets of one real thread, so all clients there share one."""
 
-    _by_loop: dict[asyncio.AbstractEventLoop, LoopThread] = {}  # noqa: RUF012
+    _by_loop: dict[asyncio.AbstractEventLoop, ClientThread] = {}  # noqa: RUF012
 
     def __init__(self, name: str) -> None:
-        self.loop: asyncio.AbstractEventLoop
-        self._pid = os.getpid()
+        super().__init__(name)
         self._users = 1
-        self._has_loop: Future[asyncio.AbstractEventLoop] = Future()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
-        self._ident = 0
         self._calls: set[Call[Any]] = set()
         self._is_stopped = False
 
     @classmethod
-    def open(cls, name: str) -> LoopThread:
+    def open(cls, name: str) -> ClientThread:
         """Start a loop, or join the one that runs in this real thread."""
         new = cls(name)
         new._thread.start()
@@ -101,19 +96,14 @@ class LoopThread:
         return running
 
     def _run(self) -> None:
-        try:
-            self._has_loop.set_result(asyncio.get_running_loop())
-            return
-        except RuntimeError:
-            self._ident = threading.get_ident()
-        try:
-            self.loop = RealTimeLoop()
-        except OSError as error:
-            self._has_loop.set_exception(error)
-            return
+        if (running := asyncio._get_running_loop()) is not None:
+            self._has_loop.set_result(running)
+        else:
+            super()._run()
+
+    def _serve(self) -> None:
         self._by_loop[self.loop] = self
         self.loop.set_default_executor(ThreadPerJob())
-        self.loop.call_soon(self._has_loop.set_result, self.loop)
         try:
             self._run_until_stopped()
         finally:
@@ -131,16 +121,11 @@ class LoopThread:
             except (SystemExit, KeyboardInterrupt) as error:  # a task that raised it passes it on to its caller
                 log.warning("%r was raised in a client's thread", error)
 
-    @property
-    def is_inherited(self) -> bool:
-        """Whether this is the child of a fork. The thread has stayed in the parent, which still uses the sockets."""
-        return self._pid != os.getpid()
-
     def check_caller(self) -> None:
         """Raise if the loop could never answer this caller."""
-        if self.is_inherited:
+        if self.is_forked:
             raise Closed(FORKED)
-        if threading.get_ident() == self._ident:
+        if threading.get_ident() == self.ident:
             raise ClientError(
                 "a delivery callback or a serializer can't wait for its own client, since it runs in the client's"
                 " thread: hand the work to another thread, for example through a queue"
@@ -165,7 +150,7 @@ class LoopThread:
             return call.task.result()
         except BaseException:
             self._calls.discard(call)
-            if self.is_inherited or not self._send(abandon, context):
+            if self.is_forked or not self._send(abandon, context):
                 call.work.close()
             raise
 
@@ -191,3 +176,4 @@ class LoopThread:
         if not self._users and not self._is_stopped:
             asyncio.run_coroutine_threadsafe(wind_down(), self.loop)
             self._thread.join()
+            self._has_ended.result()

@@ -1,10 +1,9 @@
-"""An event loop in its own thread, so that the broker responds even while the test's thread blocks."""
+"""The broker's own thread, so that it responds even while the test's thread blocks."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-import selectors
 import sys
 import threading
 import weakref
@@ -12,7 +11,7 @@ from collections.abc import Coroutine
 from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
-from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.loop_thread import LoopThread
 
 __tracebackhide__ = True
 
@@ -32,27 +31,14 @@ class Forked(RuntimeError):
         )
 
 
-class SteadyLoop(asyncio.SelectorEventLoop):
-    """Uses real time even while a test freezes the clock. Otherwise no wait would ever end."""
-
-    time = staticmethod(perf_counter)
-
-
-class LoopThread:
+class BrokerThread(LoopThread):
     """Runs coroutines for other threads until it is stopped. Each wait for it ends after `ANSWER_S`."""
 
     def __init__(self, name: str) -> None:
-        self._name = name
-        self._pid = os.getpid()
-        self.ident: int | None = None
-        """The thread's id in log records."""
-        self._selector: selectors.BaseSelector | None = None
-        self._loop: Future[asyncio.AbstractEventLoop] = Future()
-        self._has_ended: Future[None] = Future()
+        super().__init__(name)
         self._is_over = asyncio.Event()
         self._may_go_on = threading.Event()
         self._may_go_on.set()
-        self._thread: threading.Thread | None = None
 
     def start(self) -> None:
         """Start the thread, and return once it accepts coroutines."""
@@ -61,22 +47,16 @@ class LoopThread:
             # A Thread would be a greenlet, which stands still while a client that is written in C blocks.
             monkey.get_original("_thread", "start_new_thread")(self._run, ())
         else:
-            self._thread = threading.Thread(target=self._run, name=self._name, daemon=True)
             self._thread.start()
-        self.result(self._loop)
+        self.result(self._has_loop)
         _running.add(self)
-
-    @property
-    def is_forked(self) -> bool:
-        """Whether the thread runs in a process from which this one was forked."""
-        return self._pid != os.getpid()
 
     def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Run a coroutine in the thread, and return a future for its result. Raises Forked."""
         if self.is_forked:
             coroutine.close()
             raise Forked
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop.result())
+        return asyncio.run_coroutine_threadsafe(coroutine, self.loop)
 
     def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the thread, and return its result. Raises Forked and TimeoutError."""
@@ -107,7 +87,7 @@ class LoopThread:
                 pass
 
         self._may_go_on.clear()
-        self._loop.result().call_soon_threadsafe(hold)
+        self.loop.call_soon_threadsafe(hold)
         self.result(stands_still)
 
     def resume(self) -> None:
@@ -121,36 +101,23 @@ class LoopThread:
         if self.is_forked:
             return
         _running.discard(self)
-        self._loop.result().call_soon_threadsafe(self._is_over.set)
+        self.loop.call_soon_threadsafe(self._is_over.set)
         self.result(self._has_ended)
-        if self._thread is not None:
+        if self._thread.is_alive():
             self._thread.join(ANSWER_S)
 
-    def _run(self) -> None:
-        self.ident = threading.get_ident()
-        self._has_ended.set_running_or_notify_cancel()
-        try:
-            self._selector = selectors.DefaultSelector()
-            with asyncio.Runner(loop_factory=lambda: SteadyLoop(self._selector)) as runner:
-                runner.run(self._serve())
-        except BaseException as error:
-            (self._has_ended if self._loop.done() else self._loop).set_exception(error)
-        else:
-            self._has_ended.set_result(None)
-
-    async def _serve(self) -> None:
-        self._loop.set_result(asyncio.get_running_loop())
-        await self._is_over.wait()
+    def _serve(self) -> None:
+        with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
+            runner.run(self._is_over.wait())
 
     def _release_sockets(self) -> None:
         """Replace this process's copies of the loop's sockets. Their objects still own the numbers."""
-        assert self._selector is not None, "started first"
         with open(os.devnull) as nothing:
             for key in list(self._selector.get_map().values()):
                 os.dup2(nothing.fileno(), key.fd, inheritable=False)
 
 
-_running: weakref.WeakSet[LoopThread] = weakref.WeakSet()
+_running: weakref.WeakSet[BrokerThread] = weakref.WeakSet()
 
 
 def _after_fork() -> None:
