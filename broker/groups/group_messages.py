@@ -4,17 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from walrusmq.broker.groups.members import GroupState, Member, Protocols
+from walrusmq.broker.groups.members import GroupState, Member, Protocols, Roster
 from walrusmq.protocol.errors import KafkaError, RebalanceInProgress
 from walrusmq.protocol.messages.describe_groups import DescribedGroup, DescribedGroupMember
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember
 from walrusmq.protocol.messages.sync_group import SyncGroupResponse
 
-if TYPE_CHECKING:
-    from walrusmq.broker.groups.group import Group
+
+class GroupView(Protocol):
+    """What the messages say about a group."""
+
+    group_id: str
+    state: GroupState
+    protocol_type: str | None
+    generation: int
+    protocol: str | None
+    leader: str | None
+    members: Roster
 
 
 @dataclass(slots=True)
@@ -74,7 +83,7 @@ def stored_member(stored: MemberMetadata, protocol: str | None) -> Member:
     )
 
 
-def stored_value(group: Group, now_ms: int, assignments: Mapping[str, bytes] | None) -> GroupMetadataValue:
+def stored_value(group: GroupView, now_ms: int, assignments: Mapping[str, bytes] | None) -> GroupMetadataValue:
     """The group as it is stored, with these assignments in place of those that its members have."""
     return GroupMetadataValue(
         protocol_type=group.protocol_type or "",
@@ -98,7 +107,7 @@ def stored_value(group: Group, now_ms: int, assignments: Mapping[str, bytes] | N
     )
 
 
-def described(group: Group) -> DescribedGroup:
+def described(group: GroupView) -> DescribedGroup:
     """The group as DescribeGroups shows it: with the members' metadata once it is stable."""
     is_stable = group.state is GroupState.STABLE
     return DescribedGroup(
@@ -120,7 +129,9 @@ def described(group: Group) -> DescribedGroup:
     )
 
 
-def joined(group: Group, member: Member, with_members: bool, leader: str, skip_assignment: bool) -> JoinGroupResponse:
+def joined(
+    group: GroupView, member: Member, with_members: bool, leader: str, skip_assignment: bool
+) -> JoinGroupResponse:
     """The JoinGroup response for the current generation. The leader gets it ``with_members``."""
     return JoinGroupResponse(
         generation_id=group.generation,
@@ -169,7 +180,7 @@ class Answers:
 
     def reply_join(
         self,
-        group: Group,
+        group: GroupView,
         to: object,
         member: Member,
         with_members: bool,
@@ -180,14 +191,14 @@ class Answers:
         """Send a member the current generation. The leader gets it ``with_members``."""
         self.reply(to, joined(group, member, with_members, leader or group.leader or "", skip_assignment))
 
-    def reply_sync(self, group: Group, to: object, member: Member) -> None:
+    def reply_sync(self, group: GroupView, to: object, member: Member) -> None:
         """Give a member its assignment."""
         response = SyncGroupResponse(
             protocol_type=group.protocol_type, protocol_name=group.protocol, assignment=member.assignment
         )
         self.reply(to, response)
 
-    def store(self, group: Group, now_ms: int, assignments: Mapping[str, bytes] | None) -> None:
+    def store(self, group: GroupView, now_ms: int, assignments: Mapping[str, bytes] | None) -> None:
         """Queue the group's state for storage."""
         self.effects.append(Store(group.generation, stored_value(group, now_ms, assignments)))
 

@@ -2,30 +2,51 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from walrusmq.consensus.entry import KIND_NOOP, Entry
+from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import AddLearner, Change, Configuration
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted
+from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.progress import Progress, Stage
 from walrusmq.consensus.raft.rounds import Rounds
 from walrusmq.consensus.raft.types import (
     NOBODY,
     AppendRequest,
     AppendResponse,
+    Message,
+    Snapshot,
     SnapshotPiece,
     SnapshotResponse,
     TimeoutNow,
 )
 
-if TYPE_CHECKING:
-    from walrusmq.consensus.raft.node import RaftNode
+
+class Leader(Protocol):
+    """What a leadership needs from its Raft node."""
+
+    config: RaftConfig
+    node_id: int
+    term: int
+    commit: int
+    log: LogView
+    snapshot: Snapshot
+
+    @property
+    def configuration(self) -> Configuration: ...
+    @property
+    def configuration_index(self) -> int: ...
+    def send(self, message: Message) -> None: ...
+    def append(self, entry: Entry) -> None: ...
+    def read_done(self, read_id: int, index: int | None) -> None: ...
+    def follow(self, term: int, leader: int, now_s: float) -> None: ...
 
 
 class Leadership:
     """The leadership of one node in one term."""
 
-    def __init__(self, node: RaftNode, first_index: int, now_s: float) -> None:
+    def __init__(self, node: Leader, first_index: int, now_s: float) -> None:
         """``first_index`` is where the term's entries begin. If that is just past the log's end, a no-op is added."""
         self._node = node
         self.first_index = first_index

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framed_connection import FramedConnection
 from walrusmq.consensus.transport.framing import RequestStart, answer_frame, read_request
-from walrusmq.consensus.transport.hello import AcceptorHello, Peer
+from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits
 from walrusmq.consensus.transport.raft_messages import from_wire
 from walrusmq.consensus.transport.receiver import Receiver
@@ -26,12 +26,21 @@ from walrusmq.protocol.messages.internal import (
     Purpose,
 )
 
-if TYPE_CHECKING:
-    from walrusmq.consensus.transport.acceptor import Acceptor
-
 logger = logging.getLogger("walrusmq.transport")
 
 MAX_ERROR_CHARACTERS = 1000
+
+
+class Owner(Protocol):
+    """What a connection needs from the acceptor."""
+
+    identity: Identity
+    now_ms: Callable[[], float]
+
+    def opened(self, connection: AcceptedConnection) -> None: ...
+    def greeted(self, connection: AcceptedConnection, peer: Peer) -> None: ...
+    def refused(self, connection: AcceptedConnection, reason: str, why: str) -> None: ...
+    def closed(self, connection: AcceptedConnection) -> None: ...
 
 
 class AcceptedConnection(FramedConnection):
@@ -39,7 +48,7 @@ class AcceptedConnection(FramedConnection):
 
     def __init__(
         self,
-        acceptor: Acceptor,
+        acceptor: Owner,
         make_hello: Callable[[AcceptedConnection], AcceptorHello],
         receiver: Receiver,
         limits: TransportLimits,
