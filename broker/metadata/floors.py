@@ -6,8 +6,9 @@ at a rate that ordinary use doesn't keep up with. A clock that is behind gives a
 
 from __future__ import annotations
 
+from walrusmq.broker.metadata.appliers import HIGHEST_NAMED_EPOCH
 from walrusmq.broker.metadata.commands import RaiseFloors
-from walrusmq.broker.metadata.image import HIGHEST_NAMED_EPOCH, ClusterImage
+from walrusmq.broker.metadata.image import ClusterImage
 
 ORIGIN_MS = 1_735_689_600_000
 """The start of 2025."""

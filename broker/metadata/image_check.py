@@ -6,12 +6,12 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import PartitionImage
+    from walrusmq.broker.metadata.image_state import ImageState
     from walrusmq.segments.facts import OpenSegment, SealedSegment
 
 
-def check_image(image: ClusterImage) -> None:
+def check_image(image: ImageState) -> None:
     """Raise AssertionError, saying what and where, for the first contradiction found."""
     by_name = {topic.name: topic for topic in image.topics.values()}
     assert image.topics_by_name == by_name, "topics by name and by id differ"
@@ -30,7 +30,7 @@ def check_image(image: ClusterImage) -> None:
     _check_counts(image)
 
 
-def check_partition(partition: PartitionImage, image: ClusterImage, name: str, offset_floor: int) -> None:
+def check_partition(partition: PartitionImage, image: ImageState, name: str, offset_floor: int) -> None:
     """Raise AssertionError unless the partition's segments are one chain, and its nodes are known."""
     chain: list[SealedSegment | OpenSegment] = [*partition.sealed, partition.open]
     assert chain[0].id >= 1, f"{name}: segment ids begin at {chain[0].id}"
@@ -60,7 +60,7 @@ def check_partition(partition: PartitionImage, image: ClusterImage, name: str, o
     assert len(partition.member_incarnations) == len(opened.members), f"{name}: members and incarnations differ"
 
 
-def _check_counts(image: ClusterImage) -> None:
+def _check_counts(image: ImageState) -> None:
     partitions = [partition for _, _, partition in image.partitions()]
     sealed = sum(len(partition.sealed) for partition in partitions)
     assert image.partition_count == len(partitions), f"{image.partition_count} partitions counted"

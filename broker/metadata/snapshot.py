@@ -6,11 +6,12 @@ The declared structs have the names of the image's own attributes, so that an im
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.commands import EXPLICIT_EPOCHS_LEVEL, CommandListener, NamedValue
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
@@ -18,9 +19,6 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.facts import OpenSegment, SealedSegment
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 SNAPSHOT_VERSION = 5
 """Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors."""
@@ -145,7 +143,7 @@ class DecodedImage(NamedTuple):
     shared: dict[tuple[int, ...], tuple[int, ...]]
 
 
-def encode_image(image: ClusterImage) -> Steps[bytes]:
+def encode_image(image: ImageState) -> Steps[bytes]:
     """Write an image, in a version that every node of its feature level can read."""
     topics = []
     for topic in image.topics.values():

@@ -451,7 +451,7 @@ def test_a_node_that_was_removed_never_comes_back() -> None:
 
 
 def test_the_most_recently_deleted_topics_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.broker.metadata.image.MAX_DELETED_TOPICS", 2)
+    monkeypatch.setattr("walrusmq.broker.metadata.appliers.MAX_DELETED_TOPICS", 2)
     applied = Applied(register(1))
     for number in (1, 2, 3):
         applied.apply(create(number))
@@ -461,7 +461,7 @@ def test_the_most_recently_deleted_topics_are_remembered(monkeypatch: pytest.Mon
 
 
 def test_the_number_of_removed_nodes_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.broker.metadata.image.MAX_REMOVED_NODES", 1)
+    monkeypatch.setattr("walrusmq.broker.metadata.appliers.MAX_REMOVED_NODES", 1)
     applied = Applied(register(1), register(2), register(3), UnregisterNode(node_id=2, incarnation=2))
     refused(applied, UnregisterNode(node_id=3, incarnation=3), PolicyViolation)
 

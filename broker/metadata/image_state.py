@@ -1,0 +1,107 @@
+"""What the cluster image holds, and the ways to look it up."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from walrusmq.broker.metadata.commands import (
+    FIRST_FEATURE_LEVEL,
+)
+from walrusmq.broker.metadata.first_epochs import FirstEpochs
+from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
+from walrusmq.protocol.errors import (
+    UnknownTopicId,
+    UnknownTopicOrPartition,
+)
+
+TopicKey = str | bytes
+"""A topic's name, or its id."""
+
+
+class ImageState:
+    """Nodes, topics, partitions and configs of the cluster after the command at ``applied_index``."""
+
+    def __init__(self) -> None:
+        self.applied_index = 0
+        self.feature_level = FIRST_FEATURE_LEVEL
+        self.next_producer_id = 0
+        self.nodes: dict[int, NodeImage] = {}
+        self.removed_nodes: set[int] = set()
+        """Ids of removed nodes. They can't return, because they would have forgotten their earlier votes."""
+        self.topics: dict[bytes, TopicImage] = {}
+        self.topics_by_name: dict[str, TopicImage] = {}
+        self.deleted_topics: dict[bytes, None] = {}
+        """Ids of the most recently deleted topics, oldest first.
+
+        Their files may be removed. The files of any other unknown topic are kept, because the image may be an older
+        copy.
+        """
+        self.first_epochs = FirstEpochs()
+        self.has_zero_epochs = False
+        """Whether every partition of feature level 1 began in epoch 0. It must be set before any command is applied.
+
+        Two releases read the same commands differently, and only the data folder tells which of them has run last.
+        """
+        self.node_configs: dict[str, dict[str, str]] = {}
+        """Configs by node id as a string. The key "" holds those for all nodes."""
+        self.partition_count = 0
+        self.sealed_segment_count = 0
+        self.led_counts: Counter[int] = Counter()
+        """How many partitions each node leads."""
+        self._shared: dict[tuple[int, ...], tuple[int, ...]] = {}
+
+    def topic(self, key: TopicKey) -> TopicImage | None:
+        """The topic of this name or this id."""
+        return self.topics_by_name.get(key) if isinstance(key, str) else self.topics.get(key)
+
+    def is_live(self, node_id: int) -> bool:
+        """Whether the node is registered, and its session hasn't ended since."""
+        node = self.nodes.get(node_id)
+        return node is not None and node.is_live
+
+    @property
+    def live_nodes(self) -> list[NodeImage]:
+        """The nodes that are live, by id."""
+        return [node for _, node in sorted(self.nodes.items()) if node.is_live]
+
+    @property
+    def common_feature_level(self) -> int:
+        """The highest feature level that all registered nodes support, live or not."""
+        return min((node.highest_feature_level for node in self.nodes.values()), default=self.feature_level)
+
+    def partition(self, topic_id: bytes, index: int) -> PartitionImage:
+        """Raises UnknownTopicId, UnknownTopicOrPartition."""
+        partitions = self.existing_topic(topic_id).partitions
+        if not 0 <= index < len(partitions):
+            raise UnknownTopicOrPartition(f"the topic has {len(partitions)} partitions, and no partition {index}")
+        return partitions[index]
+
+    def partitions(self) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
+        """Every partition with its topic and its index."""
+        for topic in self.topics.values():
+            for index, partition in enumerate(topic.partitions):
+                yield topic, index, partition
+
+    def partitions_led_by(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
+        """The partitions whose open segment the node leads."""
+        return (each for each in self.partitions() if each[2].open.leader == node_id)
+
+    def partitions_on(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
+        """The partitions that live on the node, or that it holds a segment of."""
+        for topic, index, partition in self.partitions():
+            holders = (partition.assigned, partition.open.members, *(segment.members for segment in partition.sealed))
+            if any(node_id in nodes for nodes in holders):
+                yield topic, index, partition
+
+    def existing_topic(self, topic_id: bytes) -> TopicImage:
+        """Raises UnknownTopicId."""
+        topic = self.topics.get(topic_id)
+        if topic is None:
+            raise UnknownTopicId(f"there is no topic with id {topic_id.hex()}")
+        return topic
+
+    def share(self, numbers: Iterable[int]) -> tuple[int, ...]:
+        """Intern a tuple of node ids: even 20,000 partitions have only a few distinct ones."""
+        wanted = tuple(numbers)
+        return self._shared.setdefault(wanted, wanted)
