@@ -1,8 +1,8 @@
-"""One node of the broker. ``node`` builds it from the packages, and ``data_folder`` locks its folder.
+"""One node of the broker. ``node`` builds it from the packages, which share the ``node_parts``.
 
 A request arrives in ``server`` and is answered by a file in ``handlers``. Handlers use ``groups``, ``partitions``,
 ``cluster``, ``metadata`` and ``settings``. ``gateway``, ``overview`` and ``monitoring`` serve the other ports.
-Each package's ``__init__.py`` says what its files do.
+``data_folder`` locks the node's folder. Each package's ``__init__.py`` says what its files do.
 ``setting_names`` keeps an import of the first release working.
 """
 

@@ -7,8 +7,8 @@ import contextlib
 import copy
 import logging
 import os
-from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
@@ -21,29 +21,12 @@ from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.monitoring.http_port import HttpPort
+from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
-    provide_cluster_metrics,
-    provide_gateway_metrics,
-    provide_node_metrics,
-    provide_transport_metrics,
 )
-from walrusmq.broker.monitoring.readiness import Readiness
-from walrusmq.broker.partitions.cleaner import Cleaner
-from walrusmq.broker.partitions.colocation import Colocation
-from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.found_segments import StartupRepair
-from walrusmq.broker.partitions.hand_overs import HandOvers
-from walrusmq.broker.partitions.leases import Leases
-from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.monitor import Monitor
-from walrusmq.broker.partitions.partition_sizes import holdings
-from walrusmq.broker.partitions.rebalancing import Rebalancing
-from walrusmq.broker.partitions.remote_reads import RemoteReads
-from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
-from walrusmq.broker.partitions.retention import Retention
-from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
+from walrusmq.broker.partitions.manager import PartitionManager
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.server.listener import Listener
@@ -51,34 +34,23 @@ from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
-from walrusmq.consensus.transport.counters import TransportCounters
-from walrusmq.metrics import LoopLag
-from walrusmq.metrics.catalogue import READY
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.clock import Clock, SystemClock
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.life import Life
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import naming_setting
-from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from walrusmq.broker.cluster.answers import Answer
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.partitions.decommission import Decommission
-    from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.broker.settings.node_settings import Settings
     from walrusmq.segments.folder_use import Restored
 
 logger = logging.getLogger("walrusmq.node")
-
-T = TypeVar("T")
 
 #: The time limit for a shutdown, whatever clients, the cluster and the disk do. The waits below leave part of it for
 #: the disk.
@@ -114,9 +86,8 @@ class Node:
         self.me = Identity(-1, "")
         self.image = ClusterImage()
         self.life = Life()
-        self.transport_counters = TransportCounters()
         self.slicer = TimeSlicer(self.clock.monotonic)
-        self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
+        self.proposer = Proposer(self.image, self.slicer)
         self.listen_address: tuple[str, int] = ("", 0)
         self.http_address: tuple[str, int] = ("", 0)
         #: Both are None without the setting ``gateway.listen``.
@@ -125,7 +96,6 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines()
-        self.shared_work = SharedWork()
         self._folder = DataFolder(settings.data_dir, self.files)
         self.store = SegmentStore(
             str(self._folder.path),
@@ -137,39 +107,16 @@ class Node:
             slicer=self.slicer,
         )
         self.store.appends.limit_memory(_buffered_bytes(settings))
-        self.metrics, self.loop_lag = new_metrics(), LoopLag()
-        self.leases = Leases(self.me, self.image, self.store.shared.lease, self.metrics)
-        self.cluster = Cluster(
-            me=self.me,
-            settings=self.settings,
-            clock=self.clock,
-            image=self.image,
-            proposer=self.proposer,
-            life=self.life,
-            counters=self.transport_counters,
-            holdings=lambda: holdings(self.image, self.led, self.slicer),
-            withdraw=self._withdraw,
-            expelled=self._expelled,
-            live_until=self.leases.lasts_until,
+        self.metrics = new_metrics()
+        parts = NodeParts(
+            self.me, settings, self.clock, self.slicer, self.life, self.metrics, self.image, self.proposer
         )
-        self.cluster.answer(self._answers_about_segments)
-        self.rollovers = Rollovers(
-            self.me, self.image, self.proposer, self.metrics, self.store.appends, self.cluster.ask
+        self.cluster = Cluster(parts)
+        self.partitions = partitions = PartitionManager(parts, self.store, self.cluster)
+        self.led, self.rollovers = partitions.led, partitions.rollovers
+        self.cluster.callbacks = ClusterCallbacks(
+            partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled
         )
-        earlier = EarlierBatches(self.image, self.settings, self.clock, self.cluster.ask)
-        self.hand_overs = HandOvers(self.cluster.ask, earlier)
-        self.store.appends.look_for_earlier = earlier.look_for
-        self.led = LedPartitions(
-            self.me, self.image, self.settings, self.store, self.rollovers, self.slicer, self.hand_overs
-        )
-        self.remote_reads = self.store.shared.elsewhere = RemoteReads(self.cluster.ask)
-        self._colocation = Colocation(self.me, self.settings, self.image, self.slicer, lambda: self._copies)
-        requested_rollovers = RequestedRollovers(
-            self.me, self.image, self.proposer, self.led, self.rollovers, self._colocation, self.cluster.ask
-        )
-        self.cluster.answer(requested_rollovers.answers)
-        self.cluster.answer(lambda: self._http.own_activity.answers())
-        self._decommission: Decommission | None = None
         self._coordinator: GroupCoordinator | None = None
         self.services = Services(
             me=self.me,
@@ -183,20 +130,13 @@ class Node:
             appends=self.store.appends,
             deadlines=self.deadlines,
             slicer=self.slicer,
-            shared_work=self.shared_work,
             cluster=self.cluster,
-            requested_rollovers=requested_rollovers,
+            requested_rollovers=partitions.requested_rollovers,
             groups=lambda: self._coordinator or self._start_coordinator(),
         )
         self._dispatcher = Dispatcher(
             HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.slicer, new_route
         )
-        self.retention = Retention(self.clock, self.proposer, self.led, self.rollovers, self.metrics, self.slicer)
-        self._monitor = Monitor(
-            self.settings, self.clock, self.image, self.proposer, self.led, self.rollovers, self.retention
-        )
-        self._rebalancing = Rebalancing(self.settings, self.image, self.proposer, requested_rollovers, self.slicer)
-        self.cleaner = Cleaner(self.settings, self.clock, self.image, self.proposer, self.store, self.led, self.metrics)
         self.listener = Listener(
             CLIENT_LISTENER,
             self._dispatcher,
@@ -206,15 +146,10 @@ class Node:
             self.metrics,
             self.slicer,
         )
-        self.readiness = Readiness(self.me, self.life, self.store, self.proposer, self.leases)
-        self._http = HttpPort(
-            self.services, self.life, self.listener, self._dispatcher, self.readiness, lambda: self._coordinator
-        )
-        provide_node_metrics(self.metrics, self.image, self.store, self.listener, self.loop_lag)
-        provide_gateway_metrics(self.metrics, lambda: self.gateway)
-        provide_transport_metrics(self.metrics, self.transport_counters)
-        provide_cluster_metrics(self.metrics, self.services, lambda: self._coordinator)
-        self.metrics.provide(READY, lambda: int(not self.readiness.reasons()))
+        self.monitoring = Monitoring(
+            self.services, self.life, partitions.leases, self.listener, self._dispatcher,
+            coordinator=lambda: self._coordinator, gateway=lambda: self.gateway,
+        )  # fmt: skip
         self.log: MetadataLog
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
@@ -268,8 +203,8 @@ class Node:
         self._opened.push_async_callback(self._stop_listener)
         if settings.gateway_listen is not None:
             self._bind_gateway(settings.gateway_listen)
-        self._opened.push_async_callback(self._http.stop)
-        self.http_address = await self._http.start()
+        self._opened.push_async_callback(self.monitoring.stop)
+        self.http_address = await self.monitoring.start()
         await self.cluster.register(self.listen_address)
         await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
@@ -277,40 +212,19 @@ class Node:
         feature_levels = FeatureLevels(self.image, self.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
-        await self._open_partitions(restored)
+        await self.partitions.open(restored, self._folder, self._opened)
         self._has_opened = True
         self.image.subscribe(self._follow_settings)
-        self.image.subscribe(self.led.follow)
-        self.image.subscribe(self.leases.follow)
+        self.partitions.follow_image()
         if OFFSETS_TOPIC in self.image.topics_by_name:
             self._start_coordinator()
-        self._monitor.start()
-        self._opened.push_async_callback(self._monitor.stop)
-        self._rebalancing.start()
-        self._opened.push_async_callback(self._rebalancing.stop)
-        self.cleaner.start()
-        self._opened.push_async_callback(self.cleaner.stop)
-        self._colocation.start()
-        self._opened.push_async_callback(self._colocation.stop)
+        self.partitions.start_background_work(self._opened)
         self._expire_deadlines()
-        self.loop_lag.start()
-        self._opened.callback(self.loop_lag.stop)
+        self.monitoring.loop_lag.start()
+        self._opened.callback(self.monitoring.loop_lag.stop)
         for listener in self._listeners:
             await listener.accept()
         self.life.is_serving = True
-
-    async def _open_partitions(self, restored: Restored) -> None:
-        repair = StartupRepair(self.me, self.image, self.proposer, self.store, self.settings, self.clock)
-        await repair.run(restored)
-        if any(restored):
-            self._folder.stamps.renew()
-        self._opened.push_async_callback(self.store.background.run, self._folder.stamps.renew)
-        self.led.open_all()
-        self._opened.push_async_callback(self.led.stop)
-        if repair.lacks_floors:
-            tasks = Tasks(logger)
-            tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
-            self._opened.push_async_callback(tasks.end)
 
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
@@ -347,11 +261,7 @@ class Node:
         self.life.is_stopping = True
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.life.is_killed else STOP_GRACE_S)
         if self.life.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
-            from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
-
-            await move_active_partitions(
-                self.led, self.rollovers, self._colocation, self.store, self.slicer, self.clock.now_ms()
-            )
+            await self.partitions.move_active()
         self.life.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
@@ -421,39 +331,12 @@ class Node:
         for listener in self._listeners:
             listener.change_limits(_limits(self.settings))
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
-        self._http.log_slower_than(self.settings.slow_request_ms)
+        self.monitoring.log_slower_than(self.settings.slow_request_ms)
 
     @property
     def coordinator(self) -> GroupCoordinator:
         """The group coordinator. It starts with the node if there have been groups, and otherwise on first use."""
         return self.services.groups()
-
-    @cached_property
-    def _copies(self) -> SegmentCopies:
-        from walrusmq.broker.partitions.segment_copies import SegmentCopies
-
-        return SegmentCopies(self.image, self.proposer, self.store, self.settings, self.cluster.ask)
-
-    def _answers_about_segments(self) -> Mapping[type, Answer]:
-        from walrusmq.broker.partitions.decommission import Decommission
-        from walrusmq.broker.partitions.peer_requests import PeerRequests
-        from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
-
-        decommission = Decommission(self.me, self.image, self.led, self.rollovers, self._copies, self.slicer)
-        self._decommission = decommission
-        peer_requests = PeerRequests(
-            self.image,
-            self.settings,
-            self.store,
-            self.led,
-            self.cluster.has_applied,
-            lambda: decommission.is_wanted or self.life.is_stopping,
-        )
-        return {**peer_requests.answers(), EmptyNodeRequest: decommission.answer}
-
-    async def _stop_decommission(self) -> None:
-        if self._decommission is not None:
-            await self._decommission.stop()
 
     def _start_coordinator(self) -> GroupCoordinator:
         from walrusmq.broker.groups.coordinator import GroupCoordinator
@@ -482,13 +365,7 @@ class Node:
     async def _open_logs(self) -> Restored:
         restored = self._folder.find_restored()
         self.image.has_zero_epochs = self.me.has_zero_epochs
-        self.led.is_starting = True
-        self.store.node_id = self.me.node_id
-        self.store.start(is_restored=any(restored))
-        self._opened.push_async_callback(self.store.stop)
-        self._opened.push_async_callback(self.remote_reads.stop)
-        self._opened.push_async_callback(self.hand_overs.finish)
-        self._opened.push_async_callback(self._stop_decommission)
+        self.partitions.start_store(restored, self._opened)
         assert self.internal_address is not None, "the internal listener starts first"
         me = Member(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))

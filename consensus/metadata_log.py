@@ -114,7 +114,7 @@ class MetadataLog:
         self._next_try_s = 0.0
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
-        self._has_successor = asyncio.Event()
+        self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._is_running = False
         self._executor: ThreadPoolExecutor | None = None
         self._driver: asyncio.Task[None] | None = None
@@ -273,13 +273,24 @@ class MetadataLog:
 
         Nothing changes if there is no such voter, or none takes over within ``timeout_s``.
         """
-        if not self._transfer(among, self._monotonic()):
-            return
-        self._has_successor.clear()
-        self._wake.set()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                await self._has_successor.wait()
+        if self._transfer(among, self._monotonic()):
+            self._wake.set()
+            await self.wait_until(lambda: self.leader not in (NOBODY, self.core.node_id), timeout_s)
+
+    async def wait_until(self, condition: Callable[[], bool], timeout_s: float | None) -> bool:
+        """Wait for a condition on the group or the state machine. Returns whether it was met in time.
+
+        It is checked after every change, so it must be quick, and must not raise.
+        """
+        if condition():
+            return True
+        met: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._conditions[met] = condition
+        try:
+            await asyncio.wait([met], timeout=timeout_s)
+        finally:
+            del self._conditions[met]
+        return met.done() or condition()
 
     def takes(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
         """Take a command from this node, if it leads."""
@@ -358,10 +369,11 @@ class MetadataLog:
                 self._proposals.expire(now_s)
             self._snapshot_if_due()
             self._persist(now_s)
-            if self.core.leader not in (NOBODY, self.core.node_id):
-                self._has_successor.set()
             if self._on_change is not None:
                 self._on_change(now_s)
+            for met, condition in self._conditions.items():
+                if not met.done() and condition():
+                    met.set_result(None)
         except Exception as error:
             self._fail(error)
 

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from collections.abc import Awaitable, Callable
 from itertools import count
 
+from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 from walrusmq.runtime.tasks import Tasks
@@ -19,8 +20,6 @@ PATIENCE_MS = 500
 """How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""
 MAX_WAITING = 1024
 """The limit on waiting requests from other nodes. Each node has one in flight."""
-
-Ask = Callable[[int, AwaitAppliedRequest], Awaitable[AwaitAppliedResponse]]
 
 
 class AppliedHere:
@@ -55,9 +54,8 @@ class AppliedHere:
 class AppliedElsewhere:
     """Tracks the applied index of other nodes. All waiters share one request per node."""
 
-    def __init__(self, ask: Ask, tasks: Tasks) -> None:
-        """``ask`` sends a node a request, and raises TransportError if it can't be reached."""
-        self._ask = ask
+    def __init__(self, send_request: SendRequest, tasks: Tasks) -> None:
+        self._send_request = send_request
         self._tasks = tasks
         self._known: dict[int, int] = {}
         self._wanted: dict[int, list[tuple[int, asyncio.Future[None]]]] = {}
@@ -88,7 +86,8 @@ class AppliedElsewhere:
         try:
             while wanted:
                 index = max(index for index, _ in wanted)
-                answer = await self._ask(node_id, AwaitAppliedRequest(index=index, timeout_ms=PATIENCE_MS))
+                request = AwaitAppliedRequest(index=index, timeout_ms=PATIENCE_MS)
+                answer: AwaitAppliedResponse = await self._send_request(node_id, request, CALL_TIMEOUT_MS)
                 self._known[node_id] = answer.applied_index
                 for each in [each for each in wanted if each[0] <= answer.applied_index]:
                     wanted.remove(each)

@@ -5,26 +5,22 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.data_folder import Identity, MembersUnknown, OwnCluster
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.runtime.address import HostPort, is_loopback
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.life import Life
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.answers import Answer
     from walrusmq.broker.cluster.multi_node import MultiNode
     from walrusmq.broker.cluster.node_status import Described
+    from walrusmq.broker.cluster.peer_calls import PeerHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
@@ -40,45 +36,32 @@ class Cluster:
     take a third of its startup time.
     """
 
-    def __init__(
-        self, *, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
-        counters: TransportCounters, holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
-        withdraw: Callable[[], None], expelled: Callable[[], None], live_until: Callable[[float], None],
-    ) -> None:  # fmt: skip
-        """``holdings`` counts the entries and bytes that this node holds.
+    callbacks: ClusterCallbacks
+    """Set before the start."""
 
-        ``withdraw`` is called when the cluster has removed this node: it must stop serving clients. ``expelled`` is
-        called later, when its vote is no longer needed: it can then exit. ``live_until`` is told how long this node may
-        believe that it is live, by ``clock.monotonic``; ``inf`` while it is alone.
-        """
+    def __init__(self, parts: NodeParts) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
-        self.registration = Registration(me, settings, clock, image, proposer, life, self._reached_at)
-        self._me = me
-        self._settings = settings
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
-        self._life = life
-        self._counters = counters
-        self._holdings = holdings
-        self._withdraw = withdraw
-        self._expelled = expelled
-        self._live_until = live_until
-        self._answers: list[Callable[[], Mapping[type, Answer]]] = []
+        self.registration = Registration(
+            parts.me, parts.settings, parts.clock, parts.image, parts.proposer, parts.life, self._reached_at
+        )
+        self.counters = TransportCounters()
+        parts.proposer.others_have_applied = self.others_have_applied
+        self._parts = parts
+        self._handler_loaders: list[Callable[[], Mapping[type, PeerHandler]]] = []
         self._socket: socket.socket | None = None
         self._multi_node: MultiNode | None = None
         self._loading: asyncio.Task[MultiNode] | None = None
         self._has_log = False
 
-    def answer(self, load: Callable[[], Mapping[type, Answer]]) -> None:
+    def register_handlers(self, load: Callable[[], Mapping[type, PeerHandler]]) -> None:
         """Register handlers for peer requests. ``load`` returns them when the first peer appears."""
         assert self._multi_node is None, "handlers are registered before the first request"
-        self._answers.append(load)
+        self._handler_loaders.append(load)
 
     async def listen(self) -> None:
         """Listen for other nodes, before the metadata log is open. Raises OSError, SecretNeeded."""
-        if self._me.has_joined:
+        if self._parts.me.has_joined:
             await self._ensure_multi_node()
         else:
             self._socket = self._bind()
@@ -90,9 +73,9 @@ class Cluster:
 
         Waits until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
         """
-        assert self._settings.join is not None, "a folder without an identity must join a cluster"
+        assert self._parts.settings.join is not None, "a folder without an identity must join a cluster"
         multi_node = await self._ensure_multi_node()
-        joined = await multi_node.peers.join(self._settings.node_id, self._settings.join)
+        joined = await multi_node.peers.join(self._parts.settings.node_id, self._parts.settings.join)
         return Identity(joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs)
 
     async def find_members(self) -> None:
@@ -100,14 +83,14 @@ class Cluster:
 
         Raises OwnCluster, MembersUnknown, JoinRefused.
         """
-        join, folder = self._settings.join, self._settings.data_dir
-        log = self._proposer.log
+        join, folder = self._parts.settings.join, self._parts.settings.data_dir
+        log = self._parts.proposer.log
         self._has_log = True
         if self._multi_node is None and log.is_alone:
             if join:
                 raise OwnCluster(
-                    f"{folder} belongs to a node that founded a cluster of its own, {self._me.cluster_id}: to join "
-                    "another one, start with an empty data.dir; to keep this one, leave join out"
+                    f"{folder} belongs to a node that founded a cluster of its own, {self._parts.me.cluster_id}: to "
+                    "join another one, start with an empty data.dir; to keep this one, leave join out"
                 )
             assert self._socket is not None, "listen() must be called first"
             asyncio.get_running_loop().add_reader(self._socket.fileno(), self._first_peer_connected)
@@ -146,8 +129,8 @@ class Cluster:
         self._close_socket()
 
     def _bind(self) -> socket.socket:
-        listen = self._settings.internal_listen
-        if self._settings.cluster_secret is None and not is_loopback(listen.host):
+        listen = self._parts.settings.internal_listen
+        if self._parts.settings.cluster_secret is None and not is_loopback(listen.host):
             from walrusmq.consensus.transport.errors import SecretNeeded
 
             raise SecretNeeded(
@@ -188,13 +171,9 @@ class Cluster:
     async def _load_multi_node(self) -> MultiNode:
         from walrusmq.broker.cluster.multi_node import MultiNode
 
-        multi_node = MultiNode(
-            me=self._me, settings=self._settings, clock=self._clock, image=self._image, proposer=self._proposer,
-            life=self._life, registration=self.registration, counters=self._counters, holdings=self._holdings,
-            withdraw=self._withdraw, expelled=self._expelled, live_until=self._live_until,
-        )  # fmt: skip
-        for load in self._answers:
-            multi_node.answers.add(load())
+        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self.counters)
+        for load in self._handler_loaders:
+            multi_node.handlers.add(load())
         door, self._socket = self._socket, None
         if door is not None:
             asyncio.get_running_loop().remove_reader(door.fileno())
@@ -208,13 +187,13 @@ class Cluster:
         """Translate a listen address into one that other machines can reach."""
         return listen if self._multi_node is None else self._multi_node.peers.reached_at(listen)
 
-    async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
+    async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to another node. Raises NotSent, OutcomeUnknown."""
         if self._multi_node is None:
             from walrusmq.consensus.transport.errors import PeerUnreachable
 
             raise PeerUnreachable(f"there is no connection to node {node_id}: this one is alone")
-        return await self._multi_node.ask(node_id, request, timeout_ms)
+        return await self._multi_node.request(node_id, request, timeout_ms)
 
     async def others_have_applied(self) -> None:
         """Wait for the other live nodes to catch up, so that a client sees its change on any of them.

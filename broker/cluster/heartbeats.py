@@ -6,11 +6,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from math import inf
-from typing import Any
 
 from walrusmq.broker.cluster.liveness import Heartbeat
+from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.data_folder import Identity
@@ -29,15 +29,13 @@ HEARTBEAT_S = 0.1
 MAX_OUTSTANDING_HEARTBEATS = 10
 SESSION_ENDED = (ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
-Ask = Callable[[int, Any, float], Coroutine[Any, Any, Any]]
-
 
 class Heartbeats:
     """Sends heartbeats on schedule, without waiting for earlier responses."""
 
     def __init__(
-        self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, registration: Registration, ask: Ask,
-        live_until: Callable[[float], None],
+        self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, registration: Registration,
+        send_request: SendRequest, live_until: Callable[[float], None],
     ) -> None:  # fmt: skip
         """``live_until`` is told how long this node may believe that it is live; ``inf`` while it is alone."""
         self._me = me
@@ -45,7 +43,7 @@ class Heartbeats:
         self._image = image
         self._proposer = proposer
         self._registration = registration
-        self._ask = ask
+        self._send_request = send_request
         self._live_until = live_until
         self._is_started = False
         self._schedule = Tasks(logger)
@@ -81,7 +79,7 @@ class Heartbeats:
             node_id=self._me.node_id, incarnation=heartbeat.incarnation, applied_index=self._proposer.log.applied_index
         )
         try:
-            response: NodeHeartbeatResponse = await self._ask(controller, request, CALL_TIMEOUT_MS)
+            response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
             return

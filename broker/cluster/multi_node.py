@@ -3,37 +3,31 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import socket
-from collections.abc import Callable, Coroutine
 from typing import Any
 
 from walrusmq.broker.cluster.admission import Admission
-from walrusmq.broker.cluster.answers import Answers
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
+from walrusmq.broker.cluster.peer_calls import PeerHandlers
 from walrusmq.broker.cluster.peers import Peers
 from walrusmq.broker.cluster.registration import Registration
-from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.voters import next_change
-from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import AnswerTimedOut
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, Purpose
-from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
+from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
@@ -41,8 +35,6 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest,
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.runtime.address import Address, HostPort
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.life import Life
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -55,38 +47,36 @@ class MultiNode:
     """Assembles the components that talk to other nodes."""
 
     def __init__(
-        self, *, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
-        registration: Registration, counters: TransportCounters,
-        holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
-        withdraw: Callable[[], None], expelled: Callable[[], None], live_until: Callable[[float], None],
-    ) -> None:  # fmt: skip
+        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, counters: TransportCounters
+    ) -> None:
+        me, settings, clock, image, proposer = parts.me, parts.settings, parts.clock, parts.image, parts.proposer
         self._me = me
         self._clock = clock
         self._image = image
         self._proposer = proposer
         self._is_started = False
         self._tasks = Tasks(logger)
-        self.answers = Answers()
+        self.handlers = PeerHandlers()
+        self.applied_here = AppliedHere()
+        self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
         self.peers = Peers(
-            me, settings, image, proposer, self.answers, counters,
-            when_moved=registration.renew_if_moved, when_lost=self._lost,
+            me, settings, image, proposer, self.handlers, counters,
+            when_moved=registration.renew_if_moved, when_lost=self._applied_elsewhere.forget,
         )  # fmt: skip
         self.controller = Controller(me, settings, clock, image, proposer)
         self.admission = Admission(me, image, proposer)
-        self.removal = Removal(me, clock, image, proposer, life, self.ask)
+        self.removal = Removal(me, clock, image, proposer, parts.life, self.request)
         self.membership = Membership(
             me, settings, image, proposer, self.peers.transport,
             request=self.peers.own_request, admit=self.admission.admit, introduce=self.peers.introduce,
-            withdraw=withdraw, expelled=expelled,
+            withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
         self.facts = NodeStatus(
             me, clock, image, proposer,
-            ask=self.ask, holdings=holdings, heard_ms_ago=self.controller.heard_ms_ago,
+            send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
         )  # fmt: skip
-        self._heartbeats = Heartbeats(me, clock, image, proposer, registration, self.ask, live_until)
-        self.applied_here = AppliedHere()
-        self._applied_elsewhere = AppliedElsewhere(self._ask_applied, self._tasks)
-        self.answers.add(
+        self._heartbeats = Heartbeats(me, clock, image, proposer, registration, self.request, callbacks.live_until)
+        self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
                 DescribeMembersRequest: self.facts.answer_members,
@@ -150,10 +140,7 @@ class MultiNode:
 
     async def wait_for_promotion(self) -> None:
         """Wait briefly for the voter change that this node's arrival triggers, so the cluster is fault-tolerant."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(PROMOTION_WAIT_S):
-                while self._awaits_promotion():  # noqa: ASYNC110
-                    await asyncio.sleep(PROMOTION_WAIT_S / 100)
+        await self._proposer.log.wait_until(lambda: not self._awaits_promotion(), PROMOTION_WAIT_S)
 
     def _awaits_promotion(self) -> bool:
         log, image = self._proposer.log, self._image
@@ -163,7 +150,7 @@ class MultiNode:
         change = next_change(members, log.leader, leaving=image.removed_nodes, able=able, silent=nobody, lost=nobody)
         return change is not None
 
-    async def ask(self, node_id: int, request: Any, timeout_ms: float) -> Any:
+    async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to any node, even this one. Raises NotSent, OutcomeUnknown."""
         if node_id != self._me.node_id:
             return await self.peers.request(node_id, request, timeout_ms)
@@ -171,7 +158,7 @@ class MultiNode:
         me = Peer(node_id, identity.incarnation, identity.start_id, Purpose.CONTROL, LAST_VERSION, is_proven=True)
         try:
             async with asyncio.timeout(timeout_ms / 1000):
-                return await self.answers.answer(request, me)
+                return await self.handlers.handle(request, me)
         except TimeoutError:
             raise AnswerTimedOut(f"this node didn't answer itself in {timeout_ms:.0f} ms") from None
 
@@ -179,13 +166,6 @@ class MultiNode:
         """Wait until the other live nodes have caught up with this one. Nodes that lag too far are skipped."""
         others = [each.id for each in self._image.live_nodes if each.id != self._me.node_id]
         await self._applied_elsewhere.reached(self._proposer.log.applied_index, others)
-
-    async def _ask_applied(self, node_id: int, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
-        response: AwaitAppliedResponse = await self.peers.request(node_id, request, CALL_TIMEOUT_MS)
-        return response
-
-    def _lost(self, node_id: int) -> None:
-        self._applied_elsewhere.forget(node_id)
 
     async def _admit(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
         """Handle a join request, from a new node or from a member that reports its address."""

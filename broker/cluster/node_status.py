@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 import walrusmq
+from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.placement import is_draining
@@ -61,11 +62,11 @@ class NodeStatus:
 
     def __init__(
         self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, *,
-        ask: Callable[[int, Any, float], Coroutine[Any, Any, Any]],
+        send_request: SendRequest,
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
     ) -> None:  # fmt: skip
-        """``ask`` sends a request to any node, even this one. ``holdings`` counts the entries and bytes held here.
+        """``holdings`` counts the entries and bytes held here.
 
         ``heard_ms_ago`` returns the time since each node's last heartbeat. It is empty unless this node is the
         controller.
@@ -74,7 +75,7 @@ class NodeStatus:
         self._clock = clock
         self._image = image
         self._proposer = proposer
-        self._ask = ask
+        self._send_request = send_request
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago
         self.internal_address: HostPort = ("", 0)
@@ -130,7 +131,9 @@ class NodeStatus:
             return own
 
         async def ask() -> DescribeMembersResponse:
-            told: DescribeMembersResponse = await self._ask(own.controller_id, DescribeMembersRequest(), PATIENCE_MS)
+            told: DescribeMembersResponse = await self._send_request(
+                own.controller_id, DescribeMembersRequest(), PATIENCE_MS
+            )
             return told
 
         try:
@@ -169,7 +172,7 @@ class NodeStatus:
     async def _facts_of(self, node_id: int) -> DescribeNodeResponse | str:
         """A node's own report, or the reason why it is missing."""
         try:
-            response: DescribeNodeResponse = await self._ask(node_id, DescribeNodeRequest(), PATIENCE_MS)
+            response: DescribeNodeResponse = await self._send_request(node_id, DescribeNodeRequest(), PATIENCE_MS)
         except TransportError as error:
             return str(error)
         return response if not response.error_code else str(response.error_message)

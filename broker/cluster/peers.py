@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Any
 
 import walrusmq
-from walrusmq.broker.cluster.answers import Answers
 from walrusmq.broker.cluster.membership import Joined, Joining
+from walrusmq.broker.cluster.peer_calls import PeerHandlers
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION, Identity
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
@@ -47,7 +47,7 @@ class Peers:
     """Handles ``internal.listen``. It acts as the transport's `Receiver`, and as the metadata log's `Peers`."""
 
     def __init__(
-        self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, answers: Answers,
+        self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, handlers: PeerHandlers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
     ) -> None:  # fmt: skip
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
@@ -55,7 +55,7 @@ class Peers:
         self._settings = settings
         self._image = image
         self._proposer = proposer
-        self._answers = answers
+        self._handlers = handlers
         self._when_moved = when_moved
         self._when_lost = when_lost
         self._bound: HostPort = ("", 0)
@@ -74,7 +74,7 @@ class Peers:
             counters=counters,
         )
         self._relays = Relays(self.transport, self.serve, self.received)
-        answers.add({RelayRequest: self._relays.answer})
+        handlers.add({RelayRequest: self._relays.answer})
         self._members: Configuration | None = None
         self._introduced: dict[int, Address] = {}
         """The controller's member list, used until the local log includes the leader."""
@@ -203,7 +203,7 @@ class Peers:
             raise InvalidRequest("this node is starting, and isn't a member of its cluster yet")
         if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
             raise InvalidRequest(f"node {peer.node_id} isn't a member of the cluster")
-        return await self._answers.answer(request, peer)
+        return await self._handlers.handle(request, peer)
 
     def is_expected(self, node_id: int) -> bool:
         """Whether the cluster considers the node live, or it hasn't registered yet."""

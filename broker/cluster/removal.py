@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Set
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Set
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
+from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
@@ -39,7 +40,7 @@ logger = logging.getLogger("walrusmq.cluster")
 
 REMOVE_TIMEOUT_S = 15.0
 """Longer than several elections, and shorter than clients wait for an answer (30 s)."""
-POLL_S = 0.05
+RETRY_S = 0.05
 MAX_LISTED_PARTITIONS = 10
 """How many partitions a refusal lists. The rest are only counted."""
 NOTIFY_TIMEOUT_MS = 500
@@ -99,15 +100,14 @@ class Removal:
 
     def __init__(
         self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
-        ask: Callable[[int, Any, float], Coroutine[Any, Any, Any]],
+        send_request: SendRequest,
     ) -> None:  # fmt: skip
-        """``ask`` sends a request to any node, even this one."""
         self._me = me
         self._clock = clock
         self._image = image
         self._proposer = proposer
         self._life = life
-        self._ask = ask
+        self._send_request = send_request
         self._tasks = Tasks(logger)
         self._is_deciding = asyncio.Lock()
         self._is_changing = False
@@ -121,17 +121,18 @@ class Removal:
 
         If the controller dies meanwhile, the outcome is unknown, so the next controller is asked.
         """
-        until_s = asyncio.get_running_loop().time() + REMOVE_TIMEOUT_S
+        log, now_s = self._proposer.log, asyncio.get_running_loop().time
+        until_s = now_s() + REMOVE_TIMEOUT_S
         outcome = await self._ask_controllers(node_id, until_s)
         if outcome.code != ErrorCode.NONE:
             return outcome
-        if not await _poll_until(lambda: self._is_known(node_id), until_s):
+        if not await log.wait_until(lambda: self._is_known(node_id), until_s - now_s()):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} was removed; this node hasn't applied the change yet"
             )
         if node_id == self._me.node_id:  # it won't receive the remaining entries
             return outcome
-        if not await _poll_until(lambda: not self._is_member(node_id), until_s):
+        if not await log.wait_until(lambda: not self._is_member(node_id), until_s - now_s()):
             return Outcome(
                 ErrorCode.REQUEST_TIMED_OUT,
                 f"node {node_id} was removed, but remains a voter until there is a controller",
@@ -154,11 +155,11 @@ class Removal:
                     message = f"node {node_id} may or may not have been removed: {outcome.message}"
                     return Outcome(ErrorCode.REQUEST_TIMED_OUT, message)
                 return outcome
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(RETRY_S)
         if is_uncertain and outcome.code == ErrorCode.BROKER_ID_NOT_REGISTERED:
             # the previous controller removed it, and this node may not have applied that yet
-            until_s = asyncio.get_running_loop().time() + CALL_TIMEOUT_MS / 1000
-            return DONE if await _poll_until(lambda: self._is_known(node_id), until_s) else outcome
+            is_known = await self._proposer.log.wait_until(lambda: self._is_known(node_id), CALL_TIMEOUT_MS / 1000)
+            return DONE if is_known else outcome
         return outcome
 
     async def _ask_controller(self, node_id: int) -> Outcome:
@@ -167,7 +168,7 @@ class Removal:
         if controller == NOBODY:
             return Outcome(ErrorCode.NOT_CONTROLLER, "the cluster has no controller now: nothing was done")
         try:
-            response = await self._ask(controller, RemoveNodeRequest(node_id=node_id), CALL_TIMEOUT_MS)
+            response = await self._send_request(controller, RemoveNodeRequest(node_id=node_id), CALL_TIMEOUT_MS)
         except NotSent as error:
             return Outcome(ErrorCode.NOT_CONTROLLER, f"the controller, node {controller}, can't be reached: {error}")
         except OutcomeUnknown as error:
@@ -220,7 +221,7 @@ class Removal:
         Raises the KafkaError that says why it can't.
         """
         try:
-            left: EmptyNodeResponse = await self._ask(node_id, EmptyNodeRequest(), CALL_TIMEOUT_MS)
+            left: EmptyNodeResponse = await self._send_request(node_id, EmptyNodeRequest(), CALL_TIMEOUT_MS)
         except TransportError as error:
             return f"node {node_id} holds the only copy of some segments, and can't be reached: {error}"
         if left.error_code:
@@ -263,7 +264,7 @@ class Removal:
         """Give the node a moment to see its removal in the log, before replication to it stops."""
         request = AwaitAppliedRequest(index=self._proposer.log.applied_index, timeout_ms=NOTIFY_TIMEOUT_MS)
         try:
-            await self._ask(node_id, request, NOTIFY_TIMEOUT_MS)
+            await self._send_request(node_id, request, NOTIFY_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("couldn't tell node %d in time that it was removed, so it will ask: %s", node_id, error)
 
@@ -284,15 +285,6 @@ class Removal:
         since_s = self._clock.monotonic() - core.config.election_most_s
         heard = {each.node_id for each in core.configuration.members if core.leadership.heard_s(each.node_id) > since_s}
         return heard | {self._me.node_id}
-
-
-async def _poll_until(condition: Callable[[], bool], until_s: float) -> bool:
-    """Poll a condition, because the log doesn't notify us."""
-    while not condition():
-        if asyncio.get_running_loop().time() >= until_s:
-            return False
-        await asyncio.sleep(POLL_S)
-    return True
 
 
 def _counted(number: int, noun: str) -> str:

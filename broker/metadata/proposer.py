@@ -18,19 +18,14 @@ COMMANDS_PER_TURN = 50
 
 
 class Proposer:
-    """Proposes commands to the metadata log. Used on the event loop.
-
-    ``others_have_applied`` waits until the other live nodes have applied what this one has, so that a client sees its
-    change on any of them. It gives up on a node that lags by more than a fraction of a second.
-    """
+    """Proposes commands to the metadata log. Used on the event loop."""
 
     log: MetadataLog
     """Set once it is open, before anything is proposed."""
+    others_have_applied: Callable[[], Awaitable[None]]
+    """Set by the cluster. Waits until the other live nodes have applied what this one has, unless they lag too far."""
 
-    def __init__(
-        self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
-    ) -> None:
-        self.others_have_applied = others_have_applied
+    def __init__(self, image: ClusterImage, slicer: TimeSlicer) -> None:
         self._image = image
         self._slicer = slicer
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()

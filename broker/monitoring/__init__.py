@@ -1,5 +1,5 @@
 """What a node tells its operators and supervisors over HTTP.
 
-``http_port`` opens the port, and serves the ``endpoints`` and the overview on it, behind the ``host_guard``.
+``monitoring`` builds it all, and serves the ``endpoints`` and the overview, behind the ``host_guard``.
 ``readiness`` decides what /readyz says. ``node_metrics`` connects each metric to the part of the node that knows it.
 """

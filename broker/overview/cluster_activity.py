@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_activity import (
@@ -53,13 +54,13 @@ class ClusterActivity:
         me: Identity,
         image: ClusterImage,
         own: OwnActivity,
-        ask: Callable[[int, Any, float], Awaitable[Any]],
+        send_request: SendRequest,
     ) -> None:
-        """``own`` answers for this node, ``ask`` sends a request to another one."""
+        """``own`` answers for this node, ``send_request`` sends a request to another one."""
         self._me = me
         self._image = image
         self._own = own
-        self._ask = ask
+        self._send_request = send_request
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
         """By topic id and partition. Partitions that nobody has used aren't there."""
         self.nodes: dict[int, DescribeActivityResponse] = {}
@@ -157,7 +158,7 @@ class ClusterActivity:
             response = await self._own.record_times(request)
         else:
             try:
-                response = await self._ask(holder, request, PATIENCE_MS)
+                response = await self._send_request(holder, request, PATIENCE_MS)
             except TransportError:
                 return []
         return response.timestamps
@@ -166,7 +167,7 @@ class ClusterActivity:
         if node_id == self._me.node_id:
             return await self._own.describe()
         try:
-            answer: DescribeActivityResponse = await self._ask(node_id, DescribeActivityRequest(), PATIENCE_MS)
+            answer: DescribeActivityResponse = await self._send_request(node_id, DescribeActivityRequest(), PATIENCE_MS)
         except TransportError as error:
             return str(error)
         return answer if not answer.error_code else str(answer.error_message)

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.answers import Answer
+    from walrusmq.broker.cluster.peer_calls import PeerHandler
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
     from walrusmq.broker.handlers.context import Services
@@ -58,7 +58,7 @@ class OwnActivity:
         self._unready = unready
         self._warnings = warnings
 
-    def answers(self) -> dict[type, Answer]:
+    def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
 
         async def activity(request: DescribeActivityRequest, peer: Peer) -> DescribeActivityResponse:

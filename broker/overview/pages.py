@@ -56,7 +56,7 @@ class OverviewPages:
         self._image = node.image
 
         def new_activity() -> ClusterActivity:
-            return ClusterActivity(node.me, node.image, own, node.cluster.ask)
+            return ClusterActivity(node.me, node.image, own, node.cluster.request)
 
         self._lag = LagWatch(node)
         self._picture = LivePicture(

@@ -23,8 +23,8 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.log.producers import HAND_OVER_MS, is_behind
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_calls import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock
     from walrusmq.segments.partition import Partition
@@ -51,11 +51,11 @@ class _Noted(NamedTuple):
 class EarlierBatches:
     """Used on the event loop."""
 
-    def __init__(self, image: ClusterImage, settings: Settings, clock: Clock, ask: Ask) -> None:
+    def __init__(self, image: ClusterImage, settings: Settings, clock: Clock, send_request: SendRequest) -> None:
         self._image = image
         self._settings = settings
         self._clock = clock
-        self._ask = ask
+        self._send_request = send_request
         self._noted: OrderedDict[Key, _Noted] = OrderedDict()
         """The earliest batch of each producer, by when it was noted."""
         self._incomplete_until_s = 0.0
@@ -114,7 +114,7 @@ class EarlierBatches:
 
     async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
         try:
-            response: HandOverBatchesResponse = await self._ask(node_id, request, TIMEOUT_MS)
+            response: HandOverBatchesResponse = await self._send_request(node_id, request, TIMEOUT_MS)
         except TransportError:
             return False
         return response.has_none_earlier

@@ -47,7 +47,6 @@ MAX_FAILURES = 20
 """How often a proposal may fail, for example in an election."""
 PARTITIONS_AT_ONCE = 50
 """Their commands share a sync of the metadata log."""
-LEVEL_CHECK_S = 0.25
 SKIPPED_PRODUCER_IDS = 2**30
 """Without floors, a restore skips one to two times as many ids. The chance keeps two restores of one backup apart."""
 
@@ -91,8 +90,7 @@ class StartupRepair:
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
         """Wait for the feature level, and then begin the epochs that `run` couldn't. Raises KafkaError."""
-        while self._image.feature_level < EXPLICIT_EPOCHS_LEVEL:  # noqa: ASYNC110 (a snapshot may bring the level)
-            await asyncio.sleep(LEVEL_CHECK_S)
+        await self._proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
         await self._raise_floors()
         for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
             partitions = [each for topic, index, _ in some if (each := led.get(topic.id, index)) is not None]

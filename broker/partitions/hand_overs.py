@@ -24,8 +24,8 @@ from walrusmq.segments.append_queue import Done, HandedOver
 from walrusmq.segments.partition import Appended
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_calls import SendRequest
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-    from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -69,10 +69,12 @@ class Successor:
 class HandOvers:
     """Used on the event loop. Each partition's batches are sent in order."""
 
-    def __init__(self, ask: Ask, earlier: EarlierBatches, max_unanswered: int = MAX_UNANSWERED) -> None:
+    def __init__(
+        self, send_request: SendRequest, earlier: EarlierBatches, max_unanswered: int = MAX_UNANSWERED
+    ) -> None:
         """``max_unanswered`` is 1 if one request may overtake another."""
         self.earlier = earlier
-        self._ask = ask
+        self._send_request = send_request
         self._max_unanswered = max_unanswered
         self._tasks = Tasks(logger)
         self._successors: dict[tuple[bytes, int], Successor] = {}
@@ -145,7 +147,7 @@ class HandOvers:
             batches=[HandedOverBatch(sender=each.sender, records=bytes(each.batch)) for each in batches],
         )
         try:
-            response: HandOverBatchesResponse = await self._ask(leader, request, TIMEOUT_MS)
+            response: HandOverBatchesResponse = await self._send_request(leader, request, TIMEOUT_MS)
         except NotSent as reason:
             error: KafkaError = NotLeaderOrFollower(
                 f"node {leader} leads {partition} now: nothing was written ({reason})"

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from walrusmq.broker.cluster.answers import Answer
+from walrusmq.broker.cluster.peer_calls import PeerHandler
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.partitions.hand_overs import Successor
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -59,7 +59,7 @@ class PeerRequests:
         self._store = store
         self._led = led
 
-    def answers(self) -> dict[type, Answer]:
+    def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
         return {
             OfferSegmentRequest: self.take_offer,

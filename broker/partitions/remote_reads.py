@@ -8,8 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaStorageError
@@ -18,6 +17,9 @@ from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest,
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.partition import Partition
+
+if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_calls import SendRequest
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -37,8 +39,6 @@ END_OF_TIME = 2**63 - 1
 RETRY_S = 0.5
 """How long an error is cached before the holder is asked again."""
 
-Ask = Callable[[int, Any, int], Awaitable[Any]]
-"""Sends a request to a node, with a timeout in ms. Raises TransportError."""
 Key = tuple[bytes, int, int, int]
 """Topic id, partition, segment and offset."""
 
@@ -58,8 +58,8 @@ class _Kept(NamedTuple):
 class RemoteReads:
     """The `Elsewhere` of a node's store. Used on the event loop."""
 
-    def __init__(self, ask: Ask) -> None:
-        self._ask = ask
+    def __init__(self, send_request: SendRequest) -> None:
+        self._send_request = send_request
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
         self._in_flight: dict[Key, set[Partition]] = {}
@@ -158,7 +158,7 @@ class RemoteReads:
         why, kind = "nobody holds it", KafkaStorageError
         for holder in holders:
             try:
-                response = await self._ask(holder, request, READ_TIMEOUT_MS)
+                response = await self._send_request(holder, request, READ_TIMEOUT_MS)
             except TransportError as error:
                 why, kind = f"node {holder}, which holds it, can't be reached: {error}", HolderUnreachable
                 continue

@@ -19,13 +19,12 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequest, RollOverResponse
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.answers import Answer
+    from walrusmq.broker.cluster.peer_calls import PeerHandler, SendRequest
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.colocation import Colocation
     from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
 
@@ -45,7 +44,7 @@ class RequestedRollovers:
         led: LedPartitions,
         rollovers: Rollovers,
         colocation: Colocation,
-        ask: Ask,
+        send_request: SendRequest,
     ) -> None:
         self._me = me
         self._image = image
@@ -53,9 +52,9 @@ class RequestedRollovers:
         self._led = led
         self._colocation = colocation
         self._rollovers = rollovers
-        self._ask = ask
+        self._send_request = send_request
 
-    def answers(self) -> Mapping[type, Answer]:
+    def peer_handlers(self) -> Mapping[type, PeerHandler]:
         """The handlers for requests from other nodes."""
         return {RollOverRequest: self._answer}
 
@@ -76,7 +75,7 @@ class RequestedRollovers:
             return
         request = RollOverRequest(topic_id=topic_id, partition=index, next_leader=next_leader, reason=reason)
         try:
-            response: RollOverResponse = await self._ask(leader, request, ASK_TIMEOUT_MS)
+            response: RollOverResponse = await self._send_request(leader, request, ASK_TIMEOUT_MS)
         except NotSent as error:
             raise NotLeaderOrFollower(f"node {leader} leads the partition and can't be reached: {error}") from None
         except TransportError as error:

@@ -20,10 +20,10 @@ from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.sealing import SegmentGone, seal
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_calls import SendRequest
     from walrusmq.broker.data_folder import Identity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.metrics import Metrics
     from walrusmq.segments.append_queue import AppendQueue
     from walrusmq.segments.facts import SealedSegment
@@ -43,14 +43,20 @@ class Rollovers:
     """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
 
     def __init__(
-        self, me: Identity, image: ClusterImage, proposer: Proposer, metrics: Metrics, appends: AppendQueue, ask: Ask
+        self,
+        me: Identity,
+        image: ClusterImage,
+        proposer: Proposer,
+        metrics: Metrics,
+        appends: AppendQueue,
+        send_request: SendRequest,
     ) -> None:
         self._me = me
         self._image = image
         self._proposer = proposer
         self._metrics = metrics
         self._appends = appends
-        self._ask = ask
+        self._send_request = send_request
         self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
         self._is_finishing = False
 
@@ -155,7 +161,7 @@ class Rollovers:
                 producers=encode_snapshot(partition.producers.snapshot(partition.shared.clock.now_ms())),
             )
             try:
-                response: OfferSegmentResponse = await self._ask(node_id, offer, OFFER_TIMEOUT_MS)
+                response: OfferSegmentResponse = await self._send_request(node_id, offer, OFFER_TIMEOUT_MS)
             except TransportError as error:
                 logger.info("node %d can't lead the next segment of %s: %s", node_id, partition, error)
             else:

@@ -18,9 +18,9 @@ from walrusmq.segments.held_segments import HeldSegment
 from walrusmq.segments.log.partition_folder import LOG
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_calls import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.remote_reads import Ask
     from walrusmq.broker.settings import Settings
     from walrusmq.segments.store import SegmentStore
 
@@ -32,13 +32,18 @@ class SegmentCopies:
     """Used on the event loop. One segment is copied at a time, within ``segment.copy.bytes.per.second``."""
 
     def __init__(
-        self, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings, ask: Ask
+        self,
+        image: ClusterImage,
+        proposer: Proposer,
+        store: SegmentStore,
+        settings: Settings,
+        send_request: SendRequest,
     ) -> None:
         self._image = image
         self._proposer = proposer
         self._store = store
         self._settings = settings
-        self._ask = ask
+        self._send_request = send_request
         self._next_part_s = 0.0
         self._is_copying = asyncio.Lock()
 
@@ -95,7 +100,7 @@ class SegmentCopies:
 
     async def _send(self, target: int, request: CopySegmentRequest) -> None:
         request.applied_index = self._image.applied_index
-        response: CopySegmentResponse = await self._ask(target, request, PART_TIMEOUT_MS)
+        response: CopySegmentResponse = await self._send_request(target, request, PART_TIMEOUT_MS)
         if response.error_code:
             raise error_for(response.error_code, response.error_message or "")
 

@@ -157,7 +157,7 @@ def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
             await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
             await put(wire, 100, 100)
             before = files.calls.copy()
-            with patch.object(node.retention, "apply", wraps=node.retention.apply) as checks:
+            with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
                 await until(lambda: checks.call_count > 50)
             assert files.calls == before
 

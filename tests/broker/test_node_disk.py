@@ -118,7 +118,7 @@ def test_the_node_is_ready_again_as_soon_as_the_metadata_log_is_writable(tmp_pat
             await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7)
             assert not (await readiness(node))[0]
             disk.room = None
-            await until(lambda: not node.readiness.reasons())
+            await until(lambda: not node.monitoring.readiness.reasons())
             assert (await readiness(node)) == (True, "ready\n")
 
     asyncio.run(scenario())

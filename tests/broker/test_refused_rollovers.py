@@ -79,12 +79,12 @@ def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Pat
                 assert (part.error_code, part.base_offset) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
                 assert "can't open its next segment" in part.error_message
             assert node.store.appends.waiting_bytes == 0
-            assert any("metadata log can't be written" in reason for reason in node.readiness.reasons())
+            assert any("metadata log can't be written" in reason for reason in node.monitoring.readiness.reasons())
             assert await read_all(wire, "t") == [(0, b"0")]
             disk.heal()
             await until(lambda: partition.is_open)
             assert await put(wire, b"1") == (0, 1)
-            assert not node.readiness.reasons()
+            assert not node.monitoring.readiness.reasons()
             assert check_chain(node, "t", await read_all(wire, "t")) == 1
 
     asyncio.run(scenario())

@@ -118,7 +118,7 @@ class SegmentMember:
         hand_overs = self.hand_overs_type(self.ask, earlier, max_unanswered=1)
         self.led = LedPartitions(self.me, cluster, SETTINGS, store, rollovers, slicer, hand_overs)
         others = PeerRequests(cluster, SETTINGS, store, self.led, self.has_applied, is_leaving=lambda: False)
-        self._responders = others.answers()
+        self._responders = others.peer_handlers()
         self._sessions_applied, raft.on_applied = raft.on_applied, self._applied
         self._sessions_restored, raft.on_restored = raft.on_restored, self._restored
         self._follow_session()

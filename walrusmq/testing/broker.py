@@ -254,11 +254,11 @@ class Broker(Contents):
 
     def compact(self) -> None:
         """Compact all topics with ``cleanup.policy=compact``, up to their last records."""
-        self._ask(lambda node: maintenance.compact(node.services, node.cleaner))
+        self._ask(lambda node: maintenance.compact(node.services, node.partitions.cleaner))
 
     def apply_retention(self) -> None:
         """Remove the records that exceed their topic's retention time or size."""
-        self._ask(lambda node: maintenance.apply_retention(node.services, node.retention))
+        self._ask(lambda node: maintenance.apply_retention(node.services, node.partitions.retention))
 
     def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in the broker's thread, and return its result."""

@@ -28,7 +28,7 @@ class Others:
         self.answers: list[asyncio.Future[AwaitAppliedResponse]] = []
         self.elsewhere = AppliedElsewhere(self.ask, Tasks(logging.getLogger("test")))
 
-    async def ask(self, node_id: int, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
+    async def ask(self, node_id: int, request: AwaitAppliedRequest, timeout_ms: float) -> AwaitAppliedResponse:
         self.asked.append((node_id, request.index))
         answer: asyncio.Future[AwaitAppliedResponse] = asyncio.get_running_loop().create_future()
         self.answers.append(answer)

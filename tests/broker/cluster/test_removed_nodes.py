@@ -28,7 +28,7 @@ def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path
             await until(lambda: members(one) == members(two) == {1, 2})
             await until(three.has_failed.is_set)
             assert isinstance(three.failure, RemovedFromCluster)
-            assert three.readiness.reasons() == [str(three.failure)]
+            assert three.monitoring.readiness.reasons() == [str(three.failure)]
             assert await wire.is_closed_by_peer()
             with pytest.raises(OSError, match="Connect call failed"):
                 await Wire.to(three)
@@ -131,7 +131,7 @@ def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
                 with monkeypatch.context() as patched:
                     patched.setattr(Removal, "on_change", lambda self: None)  # the node dies before it is dropped
                     await one.proposer.propose(UnregisterNode(node_id=2, incarnation=two.me.incarnation))
-                    await until(lambda: bool(two.readiness.reasons()))
+                    await until(lambda: bool(two.monitoring.readiness.reasons()))
                     await two.stop()
                     await until(lambda: one.log.leader == NOBODY)
             with pytest.raises(RemovedFromCluster):

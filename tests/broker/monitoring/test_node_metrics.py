@@ -66,5 +66,5 @@ async def test_syncs_and_retention_are_counted(tmp_path: Path) -> None:
         assert await scraped(node, "fsync_entries_sum") == {"": 6}
         assert await scraped(node, "fsync_duration_seconds_count") == {"": 2}
         await roll([node], "t", 1)
-        await node.retention.apply()
+        await node.partitions.retention.apply()
         assert await scraped(node, "retention_removed_bytes_total") == {"": 2 * BATCH_BYTES}

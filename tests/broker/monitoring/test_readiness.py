@@ -21,12 +21,12 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopic
 def test_a_node_is_only_ready_between_starting_and_stopping(tmp_path: Path) -> None:
     async def scenario() -> None:
         node = Node(settings(tmp_path))
-        assert node.readiness.reasons() == ["starting"]
+        assert node.monitoring.readiness.reasons() == ["starting"]
         await node.start()
-        assert node.readiness.reasons() == []
+        assert node.monitoring.readiness.reasons() == []
         stop = asyncio.create_task(node.stop())
         await until(lambda: node.is_stopping)
-        assert node.readiness.reasons() == ["stopping"]
+        assert node.monitoring.readiness.reasons() == ["stopping"]
         await stop
 
     asyncio.run(scenario())
@@ -43,7 +43,7 @@ def test_the_number_of_unready_reasons_is_limited(tmp_path: Path) -> None:
                     only_partition(await wire.ask(produce("t", batch_of(b"x"), partition=partition), 9)).error_code
                     == 56
                 )
-            assert len(node.readiness.reasons()) == MAX_REASONS
+            assert len(node.monitoring.readiness.reasons()) == MAX_REASONS
 
     asyncio.run(scenario())
 
@@ -71,7 +71,7 @@ def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
             assert answer.topics[0].error_code != 0
         async with asyncio.timeout(5):
             await node.has_failed.wait()
-        assert node.readiness.reasons() == ["the metadata log can't be applied: a command from the future"]
+        assert node.monitoring.readiness.reasons() == ["the metadata log can't be applied: a command from the future"]
         await node.stop()
 
     asyncio.run(scenario())

@@ -85,8 +85,8 @@ async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:
         async with watching(node) as first, watching(node) as second:
             await first.next()
             await second.next()
-            assert node._http._overview is not None
-            picture = node._http._overview._picture
+            assert node.monitoring._overview is not None
+            picture = node.monitoring._overview._picture
             assert picture.viewers == 2
             assert picture._ticking is not None
         await until(lambda: picture.viewers == 0)

@@ -117,8 +117,10 @@ def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(tmp_pat
             topic = two.image.topics_by_name["t"]
             facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
             held = HeldSegment("t", topic.id, 0, facts)
-            with patch.object(two._copies, "_ask", wraps=two._copies._ask) as ask:
-                await asyncio.gather(two._copies.move(held, 2, 1), two._copies.move(held, 2, 1))
+            with patch.object(
+                two.partitions._copies, "_send_request", wraps=two.partitions._copies._send_request
+            ) as ask:
+                await asyncio.gather(two.partitions._copies.move(held, 2, 1), two.partitions._copies.move(held, 2, 1))
             requests = [call.args[1] for call in ask.call_args_list]
             assert sum(len(request.data) for request in requests if request.file == LOG) == facts.size_bytes
             await until(lambda: replace(facts, members=(1,)) in one.image.topics_by_name["t"].partitions[0].sealed)
@@ -161,14 +163,14 @@ def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(t
             if leading(nodes, "t") is not one:
                 await roll(nodes, "t", 1)
             await seal(nodes, b"a", b"a", b"b")
-            await one.cleaner.compact_all()
+            await one.partitions.cleaner.compact_all()
             await seal(nodes, b"b")
-            rounds = one.cleaner._loaded_rounds()
-            waiting = await rounds.due(*next(one.cleaner._compacted()))  # as if queued behind another round
+            rounds = one.partitions.cleaner._loaded_rounds()
+            waiting = await rounds.due(*next(one.partitions.cleaner._compacted()))  # as if queued behind another round
             assert waiting is not None
             await one.services.requested_rollovers.roll_over(topic_id, 0, 2)
             await until(lambda: holders(two) == {2})
-            await two.cleaner.compact_all()
+            await two.partitions.cleaner.compact_all()
             await two.services.requested_rollovers.roll_over(topic_id, 0, 1)
             await until(lambda: holders(one) == {1})
             await rounds.run(waiting)

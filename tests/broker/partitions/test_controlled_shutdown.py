@@ -66,7 +66,7 @@ def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sea
             apply = second.log._machine.work
             monkeypatch.setattr(second.log._machine, "work", lambda: arrived.is_set() and apply())
             await first.rollovers.begin(partition, "manual", second.node_id)
-            first._colocation.send_now(partition)
+            first.partitions._colocation.send_now(partition)
             (image,) = first.image.topics_by_name["t"].partitions
             await until(lambda: [facts.members for facts in image.sealed] == [(second.node_id,)])
 

@@ -51,7 +51,7 @@ def test_segments_missing_from_the_metadata_are_recovered(
             assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
             assert node.led.by_name["t"][0].leader_epoch > epoch
             assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
-            assert node.readiness.warnings() == []
+            assert node.monitoring.readiness.warnings() == []
             node.image.check()
 
     asyncio.run(scenario())

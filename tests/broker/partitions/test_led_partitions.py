@@ -141,14 +141,14 @@ def test_starting_with_older_metadata_loses_no_records(tmp_path: Path) -> None:
         metadata.rename(latest)
         shutil.copytree(older, metadata)
         async with running_node(tmp_path / "data") as node:
-            assert node.readiness.reasons() == []
-            (warning,) = node.readiness.warnings()
+            assert node.monitoring.readiness.reasons() == []
+            (warning,) = node.monitoring.readiness.warnings()
             assert f"topics/set-aside/{topic_id.hex()}-0 was set aside" in warning
         shutil.rmtree(metadata)
         latest.rename(metadata)
         async with running_node(tmp_path / "data") as node, await Wire.to(node) as wire:
             assert len(await read_all(wire, "new")) == 1
-            assert node.readiness.warnings() == []
+            assert node.monitoring.readiness.warnings() == []
 
     asyncio.run(scenario())
 

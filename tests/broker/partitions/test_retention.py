@@ -48,7 +48,7 @@ def age(path, days=30):
 
 
 async def start_after_retention(node, topic="t"):
-    await apply_retention(node.services, node.retention)
+    await apply_retention(node.services, node.partitions.retention)
     return node.image.topics_by_name[topic].partitions[0].log_start_offset
 
 
@@ -102,7 +102,7 @@ async def test_a_segment_keeps_its_age_when_it_is_compacted(tmp_path):
             await put(node, *keys)
             await roll_over(node.services, "t")
         age(log_of(node, 1))
-        await node.cleaner.compact_all()
+        await node.partitions.cleaner.compact_all()
         assert sealed_of(node, "t")[0].generation == 1
         assert await start_after_retention(node) == 2
 
@@ -121,10 +121,10 @@ async def test_the_minimum_compaction_lag_goes_by_the_age_of_the_file(tmp_path):
         await create(node, cleanup_policy="compact", min_compaction_lag_ms=str(DAY_MS))
         await put(node, b"key", b"key")
         await roll_over(node.services, "t")
-        await node.cleaner.compact_all()
+        await node.partitions.cleaner.compact_all()
         assert len(await read_compacted(wire, "t")) == 2
         age(log_of(node, 1))
-        await node.cleaner.compact_all()
+        await node.partitions.cleaner.compact_all()
         assert len(await read_compacted(wire, "t")) == 1
 
 

@@ -1,6 +1,6 @@
-"""A node's HTTP port: probes, metrics and the overview. It also switches on the slow-request log.
+"""Builds a node's probes and metrics, and serves them and the overview over HTTP. It also logs slow requests.
 
-Each part is loaded on first use, so it costs nothing until somebody looks.
+Each costly part is loaded on first use, so it costs nothing until somebody looks.
 """
 
 from __future__ import annotations
@@ -9,44 +9,60 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
 from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import Census
+from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
+from walrusmq.metrics import LoopLag
+from walrusmq.metrics.catalogue import READY
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.sockets import naming_setting
 
 if TYPE_CHECKING:
+    from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.monitoring.readiness import Readiness
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
+    from walrusmq.broker.partitions.leases import Leases
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.server.tracing import Tracer
     from walrusmq.runtime.life import Life
 
 
-class HttpPort:
+class Monitoring:
     """Serves the HTTP port, and takes the measurements that its pages need."""
 
     def __init__(
         self,
         services: Services,
         life: Life,
+        leases: Leases,
         listener: Listener,
         dispatcher: Dispatcher,
-        readiness: Readiness,
+        *,
         coordinator: Callable[[], GroupCoordinator | None],
+        gateway: Callable[[], Gateway | None],
     ) -> None:
+        """``coordinator`` and ``gateway`` return None while the node has none."""
         self._services = services
         self._life = life
         self._listener = listener
         self._dispatcher = dispatcher
         self._coordinator = coordinator
-        self._readiness = readiness
+        self.readiness = Readiness(services.me, life, services.store, services.proposer, leases)
+        self.loop_lag = LoopLag()
+        metrics = services.metrics
+        node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
+        node_metrics.provide_gateway_metrics(metrics, gateway)
+        node_metrics.provide_transport_metrics(metrics, services.cluster.counters)
+        node_metrics.provide_cluster_metrics(metrics, services, coordinator)
+        metrics.provide(READY, lambda: int(not self.readiness.reasons()))
+        services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         self._http: HttpServer | None = None
         self._census: Census | None = None
         self._overview: OverviewPages | None = None
@@ -57,8 +73,8 @@ class HttpPort:
         address = self._services.settings.http_listen
         pages = endpoints(
             self._services.metrics,
-            self._readiness.reasons,
-            self._readiness.warnings,
+            self.readiness.reasons,
+            self.readiness.warnings,
             self._services.slicer,
             self._before_scrape,
         )
@@ -90,8 +106,8 @@ class HttpPort:
             self._services,
             self._listener,
             coordinator=self._coordinator,
-            unready=self._readiness.reasons,
-            warnings=self._readiness.warnings,
+            unready=self.readiness.reasons,
+            warnings=self.readiness.warnings,
         )
 
     @cached_property

@@ -1,4 +1,4 @@
-"""The table of handlers for requests from other nodes. Each package adds its own."""
+"""How nodes call each other: a `SendRequest` on one side, and the `PeerHandlers` of all packages on the other."""
 
 from __future__ import annotations
 
@@ -10,28 +10,30 @@ from walrusmq.protocol.errors import InvalidRequest, KafkaError
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY
 from walrusmq.protocol.schema import schema_of
 
-Answer = Callable[[Any, Peer], Awaitable[Any]]
+SendRequest = Callable[[int, Any, float], Awaitable[Any]]
+"""Sends a request to any node, even this one, with a timeout in ms. Raises TransportError: NotSent, OutcomeUnknown."""
+PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
 """Returns the response to a peer's request, or raises a KafkaError to refuse it."""
 
 
-class Answers:
+class PeerHandlers:
     """Handlers by request type."""
 
     def __init__(self) -> None:
-        self._answers: dict[type, Answer] = {}
+        self._handlers: dict[type, PeerHandler] = {}
 
-    def add(self, answers: Mapping[type, Answer]) -> None:
+    def add(self, handlers: Mapping[type, PeerHandler]) -> None:
         """Register more handlers."""
-        assert not self._answers.keys() & answers.keys(), "a request type has only one handler"
-        self._answers.update(answers)
+        assert not self._handlers.keys() & handlers.keys(), "a request type has only one handler"
+        self._handlers.update(handlers)
 
-    async def answer(self, request: Any, peer: Peer) -> Any:
+    async def handle(self, request: Any, peer: Peer) -> Any:
         """Call the handler. A refusal becomes an error response."""
         try:
-            answer = self._answers.get(type(request))
-            if answer is None:
+            handler = self._handlers.get(type(request))
+            if handler is None:
                 raise InvalidRequest(f"{type(request).__name__} isn't served here")
-            return await answer(request, peer)
+            return await handler(request, peer)
         except KafkaError as error:
             api = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0]
             return api.response(error_code=error.code, error_message=str(error) or error.code.name)

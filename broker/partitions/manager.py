@@ -1,0 +1,136 @@
+"""Builds this package's parts for a node, and starts them. Each start adds its stop to the node's exit stack."""
+
+from __future__ import annotations
+
+import logging
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.cluster.cluster import Cluster
+from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.partitions.cleaner import Cleaner
+from walrusmq.broker.partitions.colocation import Colocation
+from walrusmq.broker.partitions.earlier_batches import EarlierBatches
+from walrusmq.broker.partitions.found_segments import StartupRepair
+from walrusmq.broker.partitions.hand_overs import HandOvers
+from walrusmq.broker.partitions.leases import Leases
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.monitor import Monitor
+from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.rebalancing import Rebalancing
+from walrusmq.broker.partitions.remote_reads import RemoteReads
+from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
+from walrusmq.broker.partitions.retention import Retention
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.store import SegmentStore
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from contextlib import AsyncExitStack
+
+    from walrusmq.broker.cluster.peer_calls import PeerHandler
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.partitions.decommission import Decommission
+    from walrusmq.broker.partitions.segment_copies import SegmentCopies
+    from walrusmq.segments.folder_use import Restored
+
+logger = logging.getLogger("walrusmq.node")
+
+
+class PartitionManager:
+    """The parts that only a cluster needs are imported on first use."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
+        me, settings, clock, slicer, _, metrics, image, proposer = self._parts = parts
+        self._store = store
+        self._cluster = cluster
+        self.leases = Leases(me, image, store.shared.lease, metrics)
+        self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.request)
+        earlier = EarlierBatches(image, settings, clock, cluster.request)
+        store.appends.look_for_earlier = earlier.look_for
+        self.hand_overs = HandOvers(cluster.request, earlier)
+        self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
+        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request)
+        self._colocation = Colocation(me, settings, image, slicer, lambda: self._copies)
+        self.requested_rollovers = RequestedRollovers(
+            me, image, proposer, self.led, self.rollovers, self._colocation, cluster.request
+        )
+        self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
+        self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
+        self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
+        self.cleaner = Cleaner(settings, clock, image, proposer, store, self.led, metrics)
+        self._decommission: Decommission | None = None
+        cluster.register_handlers(self._peer_handlers)
+
+    def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
+        """Start the store, before the metadata log is open."""
+        self.led.is_starting = True
+        self._store.node_id = self._parts.me.node_id
+        self._store.start(is_restored=any(restored))
+        for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish, self._stop_decommission):
+            opened.push_async_callback(stop)
+
+    async def open(self, restored: Restored, folder: DataFolder, opened: AsyncExitStack) -> None:
+        """Repair and open the partitions that this node leads, once it has registered."""
+        parts = self._parts
+        repair = StartupRepair(parts.me, parts.image, parts.proposer, self._store, parts.settings, parts.clock)
+        await repair.run(restored)
+        if any(restored):
+            folder.stamps.renew()
+        opened.push_async_callback(self._store.background.run, folder.stamps.renew)
+        self.led.open_all()
+        opened.push_async_callback(self.led.stop)
+        if repair.lacks_floors:
+            tasks = Tasks(logger)
+            tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
+            opened.push_async_callback(tasks.end)
+
+    def follow_image(self) -> None:
+        """Open and close partitions as the image changes."""
+        self._parts.image.subscribe(self.led.follow)
+        self._parts.image.subscribe(self.leases.follow)
+
+    def start_background_work(self, opened: AsyncExitStack) -> None:
+        """Start the periodic checks."""
+        for work in (self._monitor, self._rebalancing, self.cleaner, self._colocation):
+            work.start()
+            opened.push_async_callback(work.stop)
+
+    async def move_active(self) -> None:
+        """Move the active partitions to other nodes, before a shutdown."""
+        from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
+
+        slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
+        await move_active_partitions(self.led, self.rollovers, self._colocation, self._store, slicer, now_ms)
+
+    async def holdings(self) -> tuple[int, int]:
+        """Count the entries and bytes that this node holds."""
+        return await holdings(self._parts.image, self.led, self._parts.slicer)
+
+    @cached_property
+    def _copies(self) -> SegmentCopies:
+        from walrusmq.broker.partitions.segment_copies import SegmentCopies
+
+        parts = self._parts
+        return SegmentCopies(parts.image, parts.proposer, self._store, parts.settings, self._cluster.request)
+
+    def _peer_handlers(self) -> Mapping[type, PeerHandler]:
+        from walrusmq.broker.partitions.decommission import Decommission
+        from walrusmq.broker.partitions.peer_requests import PeerRequests
+        from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
+
+        parts = self._parts
+        decommission = Decommission(parts.me, parts.image, self.led, self.rollovers, self._copies, parts.slicer)
+        self._decommission = decommission
+
+        def is_leaving() -> bool:
+            return decommission.is_wanted or parts.life.is_stopping
+
+        reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
+        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers()}
+        return {**handlers, EmptyNodeRequest: decommission.answer}
+
+    async def _stop_decommission(self) -> None:
+        if self._decommission is not None:
+            await self._decommission.stop()
