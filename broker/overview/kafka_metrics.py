@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import advertised_addresses
+from walrusmq.broker.overview.segment_map import records_from
 from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, inherited_text
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.metrics.kafka_names import (
@@ -165,8 +166,7 @@ class KafkaMetrics:
             for place, (index, offset) in enumerate(zip(committed.indexes, committed.offsets, strict=True)):
                 if index >= len(topic.partitions):
                     continue
-                # a commit may be newer than the leader's last report
-                lag = max(0, self._activity.high_watermark(topic, index) - offset)
+                lag = records_from(offset, topic, index, self._activity)
                 lag_sum += lag
                 if place < room:
                     labels = f'consumergroup="{group_id}",partition="{index}",topic="{name}"'

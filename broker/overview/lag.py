@@ -6,6 +6,7 @@ import logging
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.overview.cluster_activity import RecordPlace
+from walrusmq.broker.overview.segment_map import records_from
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -71,8 +72,10 @@ class LagWatch:
                 continue  # it has just been deleted
             behind = [
                 (records, index, offset)
-                for index, offset in zip(committed.indexes, committed.offsets, strict=True)
-                if index < len(topic.partitions) and (records := activity.high_watermark(topic, index) - offset) > 0
+                async for index, offset in self._node.slicer.each(
+                    zip(committed.indexes, committed.offsets, strict=True)
+                )
+                if index < len(topic.partitions) and (records := records_from(offset, topic, index, activity))
             ]
             timed = sorted(behind, reverse=True)[: min(room, MAX_TIMED_PARTITIONS)]
             room -= len(timed)

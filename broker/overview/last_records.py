@@ -8,7 +8,9 @@ from concurrent.futures import Future
 from threading import Thread
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from walrusmq.broker.overview.segment_map import gaps_of
 from walrusmq.client.consumer import Consumer
+from walrusmq.client.gaps import Gaps, start_of_last
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.runtime.address import is_loopback
 
@@ -48,7 +50,7 @@ class LastRecords:
         Raises TimeoutError, and the ClientErrors and KafkaErrors that a consumer raises.
         """
         starts = {
-            TopicPartition(topic.name, index): partition.log_start_offset
+            TopicPartition(topic.name, index): (partition.log_start_offset, gaps_of(partition))
             for index, partition in enumerate(topic.partitions[:MAX_PARTITIONS])
         }
         async with asyncio.timeout(PATIENCE_S):
@@ -74,14 +76,14 @@ def _on_thread(work: Callable[[], T]) -> asyncio.Future[T]:
     return asyncio.wrap_future(outcome)
 
 
-async def _last_records(bootstrap: str, starts: Mapping[TopicPartition, int]) -> list[dict[str, Any]]:
+async def _last_records(bootstrap: str, starts: Mapping[TopicPartition, tuple[int, Gaps]]) -> list[dict[str, Any]]:
     async with asyncio.timeout(PATIENCE_S), Consumer(bootstrap, auto_offset_reset="latest") as consumer:
         await consumer.assign(starts)
         await consumer.seek_to("latest")
-        for where, start in starts.items():
+        for where, (start, gaps) in starts.items():
             end = consumer.position(where)
             if end is not None:
-                consumer.seek(where, max(start, end - MAX_RECORDS))
+                consumer.seek(where, max(start, start_of_last(MAX_RECORDS, end, gaps)))
         records = await _read(consumer)
     records.sort(key=lambda record: (record.timestamp, record.offset), reverse=True)
     return [

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from heapq import nlargest
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.settings.topic_configs import log_config
+from walrusmq.client.gaps import Gaps, count_between, gaps_around
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
@@ -15,6 +19,8 @@ if TYPE_CHECKING:
 MAX_SEALED_SHOWN = 40
 """The newest sealed segments of a partition are drawn one by one. Older ones are sent as totals."""
 MAX_PARTITIONS_OF_TOPIC = 1_000
+MAX_GAPS = 40
+"""Only the largest are sent: compaction may leave many small ones."""
 
 Json = dict[str, Any]
 
@@ -36,7 +42,7 @@ def chain_json(partition: PartitionImage, end: OpenEnd) -> Json:
 
     ``older`` has a row for each node: its id, and how many segments, entries and bytes of the older ones it holds. A
     row of ``sealed`` is a segment: id, holder, first offset, end offset, bytes. ``open`` has id, leader, first offset,
-    high watermark and bytes.
+    high watermark and bytes. ``gaps`` are the ranges of offsets that lie in no segment.
     """
     older: dict[int, list[int]] = {}
     for facts in partition.sealed[:-MAX_SEALED_SHOWN]:
@@ -53,4 +59,16 @@ def chain_json(partition: PartitionImage, end: OpenEnd) -> Json:
             for facts in partition.sealed[-MAX_SEALED_SHOWN:]
         ],
         "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes],
+        "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
     }
+
+
+def gaps_of(partition: PartitionImage, offset: int = 0) -> Gaps:
+    """The gaps of a partition. They are only valid from ``offset`` on."""
+    sealed = partition.sealed[bisect_right(partition.sealed, offset, key=attrgetter("end_offset")) :]
+    return gaps_around(map(attrgetter("first_offset", "end_offset"), sealed), partition.open.first_offset)
+
+
+def records_from(offset: int, topic: TopicImage, index: int, activity: ClusterActivity) -> int:
+    """The lag of a group at this offset. It is never negative, though a commit may be newer than the last report."""
+    return count_between(offset, activity.high_watermark(topic, index), gaps_of(topic.partitions[index], offset))

@@ -17,6 +17,7 @@ from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line
 from walrusmq.cli.record_output import Printer, is_terminal, usual_line
 from walrusmq.cli.topics import existing
+from walrusmq.client.gaps import find_gaps, start_of_last
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -216,6 +217,7 @@ class Partitions:
     async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
         offset, last = self._start
         ends = await consumer.end_offsets(new)  # this also waits for a leader that has just died
+        gaps = await find_gaps(self._admin, self._topics) if last else {}
         old = consumer.assignment()
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
@@ -226,7 +228,8 @@ class Partitions:
             first = consumer.position(where) or 0
             if offset is not None and offset < first:
                 click.echo(f"{where} begins at offset {first}, not {offset}.", err=True)
-            consumer.seek(where, max(first, min(offset or 0, end), 0 if last is None else end - last))
+            latest = 0 if last is None else start_of_last(last, end, gaps.get(where, ()))
+            consumer.seek(where, max(first, min(offset or 0, end), latest))
 
     async def unreadable(self, positions: dict[TopicPartition, int]) -> dict[TopicPartition, int]:
         """Report the partitions whose next record is only on nodes that are down. Returns where those records end."""

@@ -16,6 +16,7 @@ from walrusmq.cli.explanations import explained
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import BrokerError
+from walrusmq.client.gaps import Gaps, count_between, find_gaps
 from walrusmq.protocol.error_codes import ErrorCode
 
 if TYPE_CHECKING:
@@ -48,11 +49,12 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         states = await admin.list_groups()
         offsets = dict(zip(states, await asyncio.gather(*(_offsets(admin, name) for name in states)), strict=True))
         ends = await _ends(admin, {where.topic for each in offsets.values() for where in each or ()})
+        gaps = await find_gaps(admin, (where.topic for where in ends))
     rows: list[dict[str, Any]] = [
         {
             "group": name,
             "state": states[name],
-            "lag": None if own is None else _lag(own, ends),
+            "lag": None if own is None else _lag(own, ends, gaps),
             "topics": _topics(own or ()),
         }
         for name, own in sorted(offsets.items())
@@ -82,13 +84,14 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         offsets = await admin.group_offsets(name)
         readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
         ends = await _ends(admin, {where.topic for where in (*offsets, *readers)})
+        gaps = await find_gaps(admin, (where.topic for where in ends))
     partitions = [
         {
             "topic": where.topic,
             "partition": where.partition,
             "committed": offsets.get(where),
             "end": ends.get(where),
-            "lag": _lag({where: offsets[where]}, ends) if where in offsets and where in ends else None,
+            "lag": _lag({where: offsets[where]}, ends, gaps) if where in offsets and where in ends else None,
             "member": readers[where].member_id if where in readers else None,
             "host": readers[where].host if where in readers else None,
         }
@@ -99,7 +102,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         "state": state,
         "coordinator": group.coordinator if group else None,
         "members": len(group.members) if group else None,
-        "lag": _lag(offsets, ends),
+        "lag": _lag(offsets, ends, gaps),
         "partitions": partitions,
     }
     if as_json:
@@ -238,8 +241,10 @@ async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int
     return {where: end for each in found for where, end in each.items()}
 
 
-def _lag(offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]) -> int:
-    return sum(max(ends.get(where, offset) - offset, 0) for where, offset in offsets.items())
+def _lag(
+    offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int], gaps: Mapping[TopicPartition, Gaps]
+) -> int:
+    return sum(count_between(offset, ends.get(where, offset), gaps.get(where, ())) for where, offset in offsets.items())
 
 
 def _topics(offsets: Iterable[TopicPartition]) -> list[str]:

@@ -11,6 +11,8 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.tables import show_table
+from walrusmq.client.gaps import Gaps, count_between, find_gaps
+from walrusmq.client.metadata import TopicPartition
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, TopicDescription
@@ -138,13 +140,14 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
 
     async with Admin(bootstrap) as admin:
         described = [await _facts(admin, await existing(admin, name)) for name in names]
+        gaps = {} if as_json else await find_gaps(admin, names)
     if as_json:
         click.echo(json.dumps(described, indent=2))
         return
     for number, facts in enumerate(described):
         if number:
             click.echo()
-        _show(facts)
+        _show(facts, gaps)
 
 
 async def existing(admin: Admin, name: str) -> TopicDescription:
@@ -184,10 +187,13 @@ async def _facts(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
     }
 
 
-def _show(facts: dict[str, Any]) -> None:
+def _show(facts: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
     partitions = facts["partitions"]
     led = [each for each in partitions if each["end_offset"] is not None]
-    records = count(sum(each["end_offset"] - each["first_offset"] for each in led), "record")
+    spans = {
+        TopicPartition(facts["topic"], each["partition"]): (each["first_offset"], each["end_offset"]) for each in led
+    }
+    records = count(sum(count_between(first, end, gaps.get(at, ())) for at, (first, end) in spans.items()), "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
     tell(f"{facts['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
     rows = [

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
+from walrusmq.client.gaps import Gaps, count_between
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
@@ -66,6 +67,7 @@ class Span(NamedTuple):
 
     start: int
     end: int
+    gaps: Gaps
 
 
 class Contents(ABC):
@@ -142,7 +144,9 @@ class Contents(ABC):
         if not topics:
             raise LookupError(f"the group {group!r} doesn't read any topic yet: it is {found.state}")
         spans = {where: span for where, span in self._spans().items() if where.topic in topics}
-        return sum(max(0, span.end - found.offsets.get(where, span.start)) for where, span in spans.items())
+        return sum(
+            count_between(found.offsets.get(where, span.start), span.end, span.gaps) for where, span in spans.items()
+        )
 
     def wait_for_records(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
         """Wait until a topic has at least ``count`` records, and return all of them.
@@ -217,7 +221,7 @@ class Contents(ABC):
         """Summarise the topics and groups in one line."""
         sizes: dict[str, int] = {}
         for where, span in self._spans().items():
-            sizes[where.topic] = sizes.get(where.topic, 0) + span.end - span.start
+            sizes[where.topic] = sizes.get(where.topic, 0) + count_between(*span)
         topics = ", ".join(f"{topic} ({size})" for topic, size in sorted(sizes.items()))
         groups = ", ".join(f"{group.name} ({group.state})" for group in self.groups.values())
         return f"topics and records: {topics or 'none'}; groups: {groups or 'none'}"

@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.overview.segment_map import gaps_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.frames import FileRegion
@@ -44,7 +45,8 @@ async def spans_of(node: Services) -> dict[TopicPartition, Span]:
     for topic, index, _ in node.image.partitions():
         partition = None if is_internal(topic.name) else node.led.get(topic.name, index)
         if partition is not None:
-            spans[TopicPartition(topic.name, index)] = Span(partition.log_start_offset, partition.high_watermark)
+            gaps = gaps_of(topic.partitions[index])
+            spans[TopicPartition(topic.name, index)] = Span(partition.log_start_offset, partition.high_watermark, gaps)
     return spans
 
 

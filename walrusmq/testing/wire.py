@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 from walrusmq.client import Admin, Consumer
 from walrusmq.client.addresses import plain_addresses
+from walrusmq.client.gaps import find_gaps
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing.broker_thread import BrokerThread
@@ -55,10 +56,12 @@ class OverTheWire(Contents):
         async def find(admin: Admin) -> dict[TopicPartition, Span]:
             spans: dict[TopicPartition, Span] = {}
             for topic in await admin.list_topics():
-                starts, ends = await asyncio.gather(
-                    admin.find_offsets(topic, "earliest"), admin.find_offsets(topic, "latest")
+                starts, ends, gaps = await asyncio.gather(
+                    admin.find_offsets(topic, "earliest"),
+                    admin.find_offsets(topic, "latest"),
+                    find_gaps(admin, [topic]),
                 )
-                spans |= {where: Span(start, ends[where]) for where, start in starts.items()}
+                spans |= {where: Span(start, ends[where], gaps.get(where, ())) for where, start in starts.items()}
             return spans
 
         return self._ask(find)

@@ -34,12 +34,17 @@ class History {
 
 export const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History() }
 
+/** How many offsets from this one on lie in the segments of a partition. */
+function recordsFrom(offset, { open, gaps }) {
+  return Math.max(0, open[3] - offset) - sum(gaps.map(([first, end]) => Math.max(0, end - Math.max(first, offset))))
+}
+
 /** What has been written to a partition since it looked like `before`. */
 function written(before, after) {
   const [id, , , end, bytes] = before.open
   const sealed = after.sealed.filter(segment => segment[0] >= id)
   return {
-    records: Math.max(0, after.open[3] - end),
+    records: recordsFrom(end, after),
     bytes: Math.max(0, sum(sealed.map(segment => segment[4])) + after.open[4] - bytes),
   }
 }
@@ -76,11 +81,11 @@ class Topic {
       sum(older.map(row => row[3])) + sum(sealed.map(row => row[4])) + open[4]))
   }
 
-  get entries() { return sum(this.chains.map(({ start, open }) => Math.max(0, open[3] - start))) }
+  get entries() { return sum(this.chains.map(chain => recordsFrom(chain.start, chain))) }
 
   lagOf(group) {
     const [indexes, offsets] = group.committed.get(this.name) ?? [[], []]
-    return sum(indexes.map((index, at) => Math.max(0, (this.chains[index]?.open[3] ?? 0) - offsets[at])))
+    return sum(indexes.map((index, at) => this.chains[index] ? recordsFrom(offsets[at], this.chains[index]) : 0))
   }
 }
 

@@ -1,0 +1,58 @@
+"""A copy of a data folder continues after a gap in its offsets. No tool takes that gap for records."""
+
+import asyncio
+import json
+import re
+import shutil
+from urllib.request import urlopen
+
+import pytest
+from support.embedded import running_node
+
+from walrusmq.cli import main
+from walrusmq.client import Consumer
+from walrusmq.testing.contents import Span
+from walrusmq.testing.records import spans_of
+
+pytestmark = pytest.mark.asyncio
+
+
+@pytest.mark.parametrize("new", ["", "de"])
+async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):
+    async def said(*words):
+        capsys.readouterr()
+        assert await asyncio.to_thread(main, [*words, "--bootstrap", "{}:{}".format(*node.listen_address)]) == 0
+        return capsys.readouterr().out
+
+    def page(path):
+        with urlopen("http://{}:{}".format(*node.http_address) + path) as response:
+            return response.read().decode()
+
+    async with running_node(tmp_path / "data", http_listen="127.0.0.1:0") as node:
+        await said("produce", "t", *"abc")
+        await said("consume", "t", "--group", "done")
+        await said("consume", "t", "--group", "late", "--max", "1")
+    async with running_node(shutil.copytree(tmp_path / "data", tmp_path / "copy"), http_listen="127.0.0.1:0") as node:
+        if new:
+            await said("produce", "t", *new)
+        values, lags = [*"abc", *new], {"done": len(new), "late": 2 + len(new)}
+        assert {each["group"]: each["lag"] for each in json.loads(await said("groups", "list", "--json"))} == lags
+        assert json.loads(await said("groups", "describe", "late", "--json"))["partitions"][0]["lag"] == lags["late"]
+        assert f", {len(values)} records\n" in await said("topics", "describe", "t")
+        metrics = await asyncio.to_thread(page, "/metrics/kafka")
+        found = re.findall(r'^kafka_consumergroup_lag{consumergroup="(\w+)".* (\d+)$', metrics, re.MULTILINE)
+        assert {group: int(lag) for group, lag in found} == lags
+        assert 'walrus_consumergroup_lag_seconds{consumergroup="done"' in metrics
+        assert re.findall(r'"value": ?"(.)"', await asyncio.to_thread(page, "/records?topic=t")) == values[::-1]
+        end = node.led.by_name["t"][0].high_watermark
+        assert [*(await spans_of(node.services)).values()] == [Span(0, end, [(3, end - len(new))])]
+
+        assert (await said("consume", "t")).split() == values
+        assert (await said("consume", "t", "--last", "3")).split() == values[-3:]
+        assert (await said("consume", "t", "--group", "done")).split() == [*new]
+        for group, first in ((None, 0), ("late", 1)):
+            address = "{}:{}".format(*node.listen_address)
+            async with Consumer(address, "t", group=group, auto_offset_reset="earliest") as consumer:
+                assert [each.value.decode() async for each in consumer.read(until="end")] == values[first:]
+                assert sum((await consumer.lag()).values()) == 0
+        assert [each["lag"] for each in json.loads(await said("groups", "list", "--json"))] == [0, 0]

@@ -1,0 +1,68 @@
+"""Counting records by their offsets. Those that lie in no segment don't count: a restore skips very many."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from walrusmq.client.errors import BrokerError
+from walrusmq.client.metadata import TopicPartition
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin import Admin, Segment
+
+Gaps = Sequence[tuple[int, int]]
+"""The first offset and the end of each range that lies in no segment of a partition, in order."""
+
+
+def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Gaps:
+    """The gaps before the open segment, given the first offset and the end of each sealed one."""
+    gaps, reached = [], 0
+    for first, end in (*sealed, (open_first_offset, open_first_offset)):
+        if first > reached:
+            gaps.append((reached, first))
+        reached = end
+    return gaps
+
+
+async def find_gaps(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
+    """The gaps of each partition. Empty with other brokers, which don't describe segments."""
+    names, gaps = list(set(topics)), {}
+    for topic, segments in zip(names, await asyncio.gather(*(_segments(admin, name) for name in names)), strict=True):
+        sealed: list[tuple[int, int]] = []
+        for each in segments:
+            if each.end_offset is None:  # a partition's last segment
+                gaps[TopicPartition(topic, each.partition)], sealed = gaps_around(sealed, each.first_offset), []
+            else:
+                sealed.append((each.first_offset, each.end_offset))
+    return gaps
+
+
+async def _segments(admin: Admin, topic: str) -> list[Segment]:
+    try:
+        return await admin.describe_segments(topic)
+    except BrokerError:  # the topic has just been deleted, or another kind of broker refuses the question
+        return []
+
+
+def count_between(start: int, end: int, gaps: Gaps) -> int:
+    """How many offsets from ``start`` to ``end`` lie in segments.
+
+    >>> count_between(3, 1002, [(5, 1000)])
+    4
+    """
+    return max(0, end - start) - sum(max(0, min(end, after) - max(start, first)) for first, after in gaps)
+
+
+def start_of_last(count: int, end: int, gaps: Gaps) -> int:
+    """Where the last ``count`` offsets in segments begin. It may be before the partition's start.
+
+    >>> start_of_last(4, 1002, [(5, 1000)])
+    3
+    """
+    start = end - count
+    for first, after in reversed(gaps):
+        if start < after <= end:
+            start -= after - first
+    return start
