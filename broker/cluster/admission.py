@@ -8,9 +8,8 @@ from itertools import count
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.voters import next_change
-from walrusmq.broker.data_folder import FORMAT_VERSION, Identity
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.data_folder import FORMAT_VERSION
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -37,10 +36,10 @@ MAX_NODE_ID = 2**31 - 1
 class Admission:
     """Exists on every node, but is active only on the controller."""
 
-    def __init__(self, me: Identity, image: ClusterImage, proposer: Proposer) -> None:
-        self._me = me
-        self._image = image
-        self._proposer = proposer
+    def __init__(self, parts: NodeParts) -> None:
+        self._me = parts.me
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._handed_out: dict[bytes, int] = {}
         self._tasks = Tasks(logger)
         self._is_changing = False

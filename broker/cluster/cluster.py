@@ -42,9 +42,7 @@ class Cluster:
     def __init__(self, parts: NodeParts) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
-        self.registration = Registration(
-            parts.me, parts.settings, parts.clock, parts.image, parts.proposer, parts.life, self._reached_at
-        )
+        self.registration = Registration(parts, self._reached_at)
         self.counters = TransportCounters()
         parts.proposer.others_have_applied = self.others_have_applied
         self._parts = parts

@@ -7,15 +7,12 @@ import logging
 from typing import Any
 
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
-from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, UnregisterNode
-from walrusmq.broker.metadata.image import ClusterImage, StaleIncarnation
-from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.metadata.image import StaleIncarnation
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -31,12 +28,12 @@ HEARTBEAT_REFUSALS = {
 class Controller:
     """Exists on every node, but acts only on the leader, once it has applied all entries from earlier terms."""
 
-    def __init__(self, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer) -> None:
-        self._me = me
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
-        self._watch = SessionWatch(settings.lease_ms / 1000, settings.lease_margin_ms / 1000)
+    def __init__(self, parts: NodeParts) -> None:
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._watch = SessionWatch(parts.settings.lease_ms / 1000, parts.settings.lease_margin_ms / 1000)
         self._tasks = Tasks(logger)
         self._was_alone = True
 

@@ -13,14 +13,11 @@ from walrusmq.broker.cluster.liveness import Heartbeat
 from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.data_folder import Identity
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -34,14 +31,17 @@ class Heartbeats:
     """Sends heartbeats on schedule, without waiting for earlier responses."""
 
     def __init__(
-        self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, registration: Registration,
-        send_request: SendRequest, live_until: Callable[[float], None],
-    ) -> None:  # fmt: skip
+        self,
+        parts: NodeParts,
+        registration: Registration,
+        send_request: SendRequest,
+        live_until: Callable[[float], None],
+    ) -> None:
         """``live_until`` is told how long this node may believe that it is live; ``inf`` while it is alone."""
-        self._me = me
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._registration = registration
         self._send_request = send_request
         self._live_until = live_until

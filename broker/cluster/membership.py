@@ -20,10 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.errors import JoinRefused
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.data_folder import Identity
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NoCommonVersion, SecretNeeded, TransportError, WrongSecret
 from walrusmq.protocol.errors import ErrorCode
@@ -138,7 +135,7 @@ class Membership:
     """Detects that this node was removed, or that the log has an outdated address for it."""
 
     def __init__(
-        self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, transport: Transport, *,
+        self, parts: NodeParts, transport: Transport, *,
         request: Callable[[], JoinClusterRequest],
         admit: Callable[[JoinClusterRequest], Awaitable[JoinClusterResponse]],
         introduce: Callable[[dict[int, Address]], None],
@@ -150,10 +147,10 @@ class Membership:
         ``introduce`` receives the controller's member list, which may be ahead of the local log. ``withdraw`` is called
         when the log says that the node was removed, ``expelled`` when a controller does: the node may then exit.
         """
-        self._me = me
-        self._settings = settings
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._settings = parts.settings
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._transport = transport
         self._request = request
         self._admit = admit

@@ -49,33 +49,28 @@ class MultiNode:
     def __init__(
         self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, counters: TransportCounters
     ) -> None:
-        me, settings, clock, image, proposer = parts.me, parts.settings, parts.clock, parts.image, parts.proposer
-        self._me = me
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._is_started = False
         self._tasks = Tasks(logger)
         self.handlers = PeerHandlers()
         self.applied_here = AppliedHere()
         self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
-        self.peers = Peers(
-            me, settings, image, proposer, self.handlers, counters,
-            when_moved=registration.renew_if_moved, when_lost=self._applied_elsewhere.forget,
-        )  # fmt: skip
-        self.controller = Controller(me, settings, clock, image, proposer)
-        self.admission = Admission(me, image, proposer)
-        self.removal = Removal(me, clock, image, proposer, parts.life, self.request)
+        moved, lost = registration.renew_if_moved, self._applied_elsewhere.forget
+        self.peers = Peers(parts, self.handlers, counters, when_moved=moved, when_lost=lost)
+        self.controller = Controller(parts)
+        self.admission = Admission(parts)
+        self.removal = Removal(parts, self.request)
         self.membership = Membership(
-            me, settings, image, proposer, self.peers.transport,
-            request=self.peers.own_request, admit=self.admission.admit, introduce=self.peers.introduce,
-            withdraw=callbacks.withdraw, expelled=callbacks.expelled,
+            parts, self.peers.transport, request=self.peers.own_request, admit=self.admission.admit,
+            introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
         self.facts = NodeStatus(
-            me, clock, image, proposer,
-            send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
-        )  # fmt: skip
-        self._heartbeats = Heartbeats(me, clock, image, proposer, registration, self.request, callbacks.live_until)
+            parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago
+        )
+        self._heartbeats = Heartbeats(parts, registration, self.request, callbacks.live_until)
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),

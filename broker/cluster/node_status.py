@@ -9,10 +9,8 @@ from typing import Any, NamedTuple
 
 import walrusmq
 from walrusmq.broker.cluster.peer_calls import SendRequest
-from walrusmq.broker.data_folder import Identity
-from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.placement import is_draining
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.configuration import Member
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
@@ -27,7 +25,6 @@ from walrusmq.protocol.messages.internal.describe_members import (
 )
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse, HeardNode
 from walrusmq.runtime.address import HostPort
-from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import SharedWork
 
 PATIENCE_MS = 1_000
@@ -61,7 +58,7 @@ class NodeStatus:
     """Reports this node's status, and collects that of the others. Concurrent callers share one round of requests."""
 
     def __init__(
-        self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, *,
+        self, parts: NodeParts, *,
         send_request: SendRequest,
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
@@ -71,10 +68,10 @@ class NodeStatus:
         ``heard_ms_ago`` returns the time since each node's last heartbeat. It is empty unless this node is the
         controller.
         """
-        self._me = me
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._send_request = send_request
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago

@@ -14,11 +14,9 @@ import walrusmq
 from walrusmq.broker.cluster.membership import Joined, Joining
 from walrusmq.broker.cluster.peer_calls import PeerHandlers
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
-from walrusmq.broker.data_folder import FORMAT_VERSION, Identity
+from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
-from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.consensus.raft.errors import NotLeader, UnsoundMessage
@@ -47,28 +45,28 @@ class Peers:
     """Handles ``internal.listen``. It acts as the transport's `Receiver`, and as the metadata log's `Peers`."""
 
     def __init__(
-        self, me: Identity, settings: Settings, image: ClusterImage, proposer: Proposer, handlers: PeerHandlers,
+        self, parts: NodeParts, handlers: PeerHandlers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
     ) -> None:  # fmt: skip
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
-        self._me = me
-        self._settings = settings
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._settings = parts.settings
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._handlers = handlers
         self._when_moved = when_moved
         self._when_lost = when_lost
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
         """The address of another machine. The route to it determines this node's advertised address."""
-        if settings.join:
-            self._towards = settings.join[0].host, settings.join[0].port
+        if parts.settings.join:
+            self._towards = parts.settings.join[0].host, parts.settings.join[0].port
         self._start_id = os.urandom(START_ID_BYTES)
-        secret = None if settings.cluster_secret is None else Secret(settings.cluster_secret.text)
+        secret = None if parts.settings.cluster_secret is None else Secret(parts.settings.cluster_secret.text)
         # before it has joined, a node has neither id nor cluster
         self.transport = Transport(
-            TransportIdentity(me.cluster_id or None, me.node_id, self._start_id),
-            Address(settings.internal_listen.host, settings.internal_listen.port),
+            TransportIdentity(parts.me.cluster_id or None, parts.me.node_id, self._start_id),
+            Address(parts.settings.internal_listen.host, parts.settings.internal_listen.port),
             self,
             secret=secret,
             counters=counters,

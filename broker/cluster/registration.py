@@ -23,13 +23,11 @@ from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.placement import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.address import HostPort, is_loopback
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.life import Life
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -44,20 +42,17 @@ REGISTER_RETRY_S = 0.2
 class Registration:
     """Created at startup, renewed whenever the cluster has declared the node dead, and ended by a graceful shutdown."""
 
-    def __init__(
-        self, me: Identity, settings: Settings, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
-        reached_at: Callable[[HostPort], HostPort],
-    ) -> None:  # fmt: skip
+    def __init__(self, parts: NodeParts, reached_at: Callable[[HostPort], HostPort]) -> None:
         """``reached_at`` translates a listen address into one that other machines can reach."""
-        self.session = NodeSession(settings.lease_ms / 1000)
+        self.session = NodeSession(parts.settings.lease_ms / 1000)
         self.listen_address: HostPort = ("", 0)
         """Where this node serves clients."""
-        self._me = me
-        self._settings = settings
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
-        self._life = life
+        self._me = parts.me
+        self._settings = parts.settings
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._life = parts.life
         self._reached_at = reached_at
         self._renewing: asyncio.Task[None] | None = None
         self._known_at: dict[str, HostPort] | None = None

@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
 from walrusmq.broker.cluster.peer_calls import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.data_folder import Identity
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
 from walrusmq.broker.metadata.image import NodeInUse, NodeNotRegistered
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.configuration import Configuration, RemoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
@@ -29,8 +28,6 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, error_for
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
-from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.life import Life
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -98,15 +95,12 @@ DONE = Outcome(ErrorCode.NONE, "")
 class Removal:
     """Requests removals on any node, and carries them out on the controller."""
 
-    def __init__(
-        self, me: Identity, clock: Clock, image: ClusterImage, proposer: Proposer, life: Life,
-        send_request: SendRequest,
-    ) -> None:  # fmt: skip
-        self._me = me
-        self._clock = clock
-        self._image = image
-        self._proposer = proposer
-        self._life = life
+    def __init__(self, parts: NodeParts, send_request: SendRequest) -> None:
+        self._me = parts.me
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._life = parts.life
         self._send_request = send_request
         self._tasks = Tasks(logger)
         self._is_deciding = asyncio.Lock()

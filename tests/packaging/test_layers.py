@@ -40,14 +40,6 @@ MODULES = {
     "runtime": "shares",
 }
 """One module from each folder."""
-KNOWN_CIRCLES = [
-    ("broker.groups.group_messages", "broker.groups.group"),
-    ("broker.metadata.image_check", "broker.metadata.image"),
-    ("broker.metadata.snapshot", "broker.metadata.image"),
-    ("consensus.raft.leadership", "consensus.raft.node"),
-    ("consensus.transport.accepted_connection", "consensus.transport.acceptor"),
-]
-"""Imports for annotations that still close a circle. Add none."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client", "runtime": "walrusmq/runtime"}
 PACKAGES = sorted(
     path.parent
@@ -99,8 +91,6 @@ def test_a_folder_without_a_place_in_the_layers_is_caught(tree: Path) -> None:
 def test_no_modules_import_each_other_in_a_circle() -> None:
     """Imports inside functions count, and so do those that only annotations need."""
     graph = grimp.build_graph("walrusmq", cache_dir=None)
-    for importer, imported in KNOWN_CIRCLES:
-        graph.remove_import(importer=f"walrusmq.{importer}", imported=f"walrusmq.{imported}")
     inside = graph.find_descendants("walrusmq")
     assert "walrusmq.broker.node" in inside
     TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in inside}).prepare()

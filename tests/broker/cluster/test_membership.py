@@ -30,7 +30,7 @@ class FakeNode:
 
     def __init__(self, *seeds: Address) -> None:
         self.node_id = 3
-        self.me = self.settings = self.image = self.log = self.core = self.configuration = self
+        self.me = self.settings = self.image = self.proposer = self.log = self.core = self.configuration = self
         self.join = seeds
         self.removed_nodes: set[int] = set()
         self.leader = NOBODY
@@ -87,7 +87,7 @@ def watching(
 
     fake: Any = node
     watch = Membership(
-        fake, fake, fake, fake, transport,  # type: ignore[arg-type]
+        fake, transport,  # type: ignore[arg-type]
         request=request, admit=admit, introduce=node.introduced.append,
         withdraw=node.withdraw, expelled=node.expelled,
     )  # fmt: skip
