@@ -155,6 +155,26 @@ async def test_a_commit_goes_back_only_after_a_seek(bootstrap, topic, offsets):
     assert await committed(bootstrap, topic) == 0
 
 
+@pytest.mark.parametrize("read", READS)
+async def test_a_listener_that_commits_leaves_out_the_record_in_progress(bootstrap, topic, read):
+    await fill(bootstrap, topic, 1)
+    has_begun = asyncio.Event()
+
+    async def handle(_):
+        has_begun.set()
+        await asyncio.Future()
+
+    consumer = member(bootstrap, topic, on_assigned=lambda _: consumer.commit())
+    async with consumer, Admin(bootstrap) as admin:
+        worker = asyncio.create_task(READS[read](consumer, handle))
+        await has_begun.wait()
+        await admin.add_partitions(topic, 2)
+        consumer._reader.fetcher.topics_changed.set()
+        await until(lambda: len(consumer.assignment()) == 2 and not consumer._reader.is_rebalancing)
+        worker.cancel()
+    assert await committed(bootstrap, topic) == 0
+
+
 async def test_a_listener_cannot_read_or_close(bootstrap, topic):
     await fill(bootstrap, topic)
     refused = []

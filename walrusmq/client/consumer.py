@@ -455,11 +455,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
-        if offsets is None:
+        if offsets is None and not self._listeners.is_calling:  # a listener can't speak for the loop
             reader.progress.finish()
-        else:
-            for offset in offsets.values():
-                _check_offset(offset)
+        for offset in (offsets or {}).values():
+            _check_offset(offset)
         await self._group.committer.commit(offsets)
 
     def position(self, where: TopicPartition) -> int | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 
 from walrusmq.client.errors import ClientError
 from walrusmq.client.metadata import TopicPartition
@@ -15,6 +16,8 @@ log = logging.getLogger("walrusmq.client")
 Partitions = frozenset[TopicPartition]
 Listener = Callable[[Partitions], Awaitable[None] | None]
 """A rebalance callback. It gets the partitions, and may await anything."""
+
+_INSIDE = ContextVar("inside a listener", default=False)
 
 
 class Listeners:
@@ -35,6 +38,7 @@ class Listeners:
         if listener is None:
             return
         self.task, limit = asyncio.current_task(), asyncio.timeout(self._timeout_s)
+        outside = _INSIDE.set(True)
         try:
             async with limit:
                 if (waiting := listener(partitions)) is not None:
@@ -45,6 +49,12 @@ class Listeners:
             log.warning("a listener took longer than rebalance_timeout_ms, and the consumer goes on without it")
         finally:
             self.task = None
+            _INSIDE.reset(outside)
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether the caller is a running listener, or a task or thread that it has started."""
+        return self.task is not None and _INSIDE.get()
 
     def refuse_inside(self) -> None:
         """Raise if a listener is calling. Reading or closing there would wait for that listener to return."""
