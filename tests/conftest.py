@@ -15,8 +15,8 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
-from clients.compat.programs import Workshop
 from hypothesis import HealthCheck, settings
+from interop.compat.programs import Workshop
 
 import walrusmq
 

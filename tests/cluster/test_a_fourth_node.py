@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import NewTopic
+from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from support.clusters import ClusterOfProcesses, cluster, eventually
 from support.confluent import delivered_offset
 

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 
 import pytest
-from clients.compat.programs import CLIENTS, Verdict, Workshop, measured
-from clients.compat.table import PAGE, documented, measure_all, worse
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from interop.compat.programs import CLIENTS, Verdict, Workshop, measured
+from interop.compat.table import PAGE, documented, measure_all, worse
 from support.broker_process import installed_command
 from support.clusters import GATEWAY_ONLY, ClusterOfProcesses, cluster, eventually
 from support.steady_producer import PERSISTENT

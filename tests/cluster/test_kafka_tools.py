@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from clients.compat.programs import Client, NotHere, Workshop
+from interop.compat.programs import Client, NotHere, Workshop
 from support.clusters import ClusterOfProcesses, cluster, eventually
 from support.kafka_tools import Done, KafkaTools, kafka_tools
 

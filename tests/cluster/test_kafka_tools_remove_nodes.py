@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from clients.compat.programs import Client, NotHere, Workshop
+from interop.compat.programs import Client, NotHere, Workshop
 from support.clusters import cluster, eventually
 from support.kafka_tools import kafka_tools
 

@@ -71,7 +71,7 @@ def test_a_backup_is_restored(terminal: Terminal) -> None:
     back_up, restore, empty_stamps = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
-    terminal.close()  # tests/clients/test_backup.py copies a running node, where cp may miss a temporary file
+    terminal.close()  # tests/interop/test_backup.py copies a running node, where cp may miss a temporary file
     terminal.run(back_up)
     copy, serve = restore.splitlines()
     terminal.run(copy)

@@ -41,7 +41,7 @@ def delivered_offset(message: Message, expected: int) -> int:
     """The offset in a delivery report, or ``expected`` if it has none. The caller must read the record back.
 
     If an idempotent batch times out or is refused, and the next one succeeds, librdkafka concludes that the first is
-    stored too. It reports those records without an offset (see ``tests/clients/test_delivery_reports.py``).
+    stored too. It reports those records without an offset (see ``tests/interop/test_delivery_reports.py``).
     """
     offset = message.offset()
     return expected if offset is None else offset

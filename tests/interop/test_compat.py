@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from clients.compat.cells import Cell, Cells
-from clients.compat.programs import CLIENTS, Outcome, Verdict, Workshop
-from clients.compat.scenarios import FEATURES
-from clients.compat.table import PAGE, Row, Table, documented, renewed, with_absent_rows, worse
+from interop.compat.cells import Cell, Cells
+from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
+from interop.compat.scenarios import FEATURES
+from interop.compat.table import PAGE, Row, Table, documented, renewed, with_absent_rows, worse
 from support.broker_process import BrokerProcess
 from support.clusters import cluster, eventually
 

@@ -169,7 +169,7 @@ asyncio.run(write())
 
 
 def test_a_sigkill_at_any_moment_loses_no_acknowledged_command(tmp_path: Path) -> None:
-    tests = Path(__file__).parents[1]
+    tests = Path(__file__).parents[2]
     script = tmp_path / "writer.py"
     script.write_text(WRITER)
     chance = random.Random(1)

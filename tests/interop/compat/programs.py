@@ -14,7 +14,7 @@ from enum import Enum
 from importlib.metadata import version as distribution_version
 from pathlib import Path
 
-from clients.compat.scenarios import MISSING, NOT_IN_CLIENT, PASSED
+from interop.compat.scenarios import MISSING, NOT_IN_CLIENT, PASSED
 
 FOLDER = Path(__file__).parent
 #:  A scenario waits up to 30 s for each step. A healthy one takes a few seconds in total.

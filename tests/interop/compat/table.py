@@ -1,4 +1,4 @@
-"""Measures the client table in compatibility.md: ``PYTHONPATH=tests python -m clients.compat.table``.
+"""Measures the client table in compatibility.md: ``PYTHONPATH=tests python -m interop.compat.table``.
 
 Runs each client's program against the installed ``walrusmq`` (a cluster with ``--nodes N``) and prints the table. The
 exit status is 1 if any result is worse than the page says. ``--write`` updates the page. A client that can't run here
@@ -15,9 +15,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from clients.compat.cells import Cell, Cells
-from clients.compat.programs import CLIENTS, Outcome, Verdict, Workshop
-from clients.compat.scenarios import FEATURES
+from interop.compat.cells import Cell, Cells
+from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
+from interop.compat.scenarios import FEATURES
 from support.clusters import GATEWAY_ONLY, cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"

@@ -7,8 +7,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from types import TracebackType
 from typing import NamedTuple
 
-from clients.compat.programs import CLIENTS, NotHere, Outcome, Workshop, measured
-from clients.compat.scenarios import FEATURES
+from interop.compat.programs import CLIENTS, NotHere, Outcome, Workshop, measured
+from interop.compat.scenarios import FEATURES
 
 PROGRAMS_AT_ONCE = 3
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 import pytest
-from clients.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
+from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from support.broker_process import BrokerProcess, StartBroker
 
 PATIENCE_S = 20.0

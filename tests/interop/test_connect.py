@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clients.compat.programs import Client, NotHere, Workshop
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
+from interop.compat.programs import Client, NotHere, Workshop
 from support.broker_process import BrokerProcess, StartBroker, free_address
 from support.confluent import consume, end_offset
 
