@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import os
@@ -177,10 +176,10 @@ def test_an_invalid_node_count_is_a_usage_error(count: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_nodes_shut_down_when_the_command_is_killed(tmp_path: Path) -> None:
+async def test_the_nodes_shut_down_when_the_command_is_killed(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1", "--json") as (process, facts):
         assert process.stdout is not None
         assert json.loads(process.stdout.readline()) == facts
         process.kill()
         log = tmp_path / "cluster" / "node-1" / "node.log"
-        asyncio.run(waiting.until(lambda: "message=stopping" in log.read_text()))
+        await waiting.until(lambda: "message=stopping" in log.read_text())

@@ -16,7 +16,6 @@ from walrusmq.cli import drain
 from walrusmq.cli.commands import Failed
 
 
-@pytest.mark.asyncio
 async def test_a_drain_retries_until_its_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -190,7 +190,6 @@ def test_an_object_that_never_ends_is_not_kept_for_ever(monkeypatch: pytest.Monk
         read(b'{"value": [\n' + b'"%s",\n' % (b"x" * 1000) * 2000)
 
 
-@pytest.mark.asyncio
 async def test_files_and_the_null_device_are_read_without_the_event_loop(tmp_path: Path, monkeypatch) -> None:
     """kqueue never reports the end of a file, and refuses /dev/null."""
     monkeypatch.setattr(asyncio.get_running_loop(), "add_reader", lambda *_: pytest.fail("add_reader was called"))
@@ -200,7 +199,6 @@ async def test_files_and_the_null_device_are_read_without_the_event_loop(tmp_pat
         assert [await source.read(), await source.read(), await Input(nothing.fileno()).read()] == [b"a", b"", b""]
 
 
-@pytest.mark.asyncio
 async def test_a_pipe_is_checked_as_far_as_it_has_come_and_never_blocks_the_event_loop() -> None:
     reading, writing = os.pipe()
     try:

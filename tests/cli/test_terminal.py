@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from support.waiting import until
+from support.waiting import eventually
 
 from walrusmq.cli import FAILED, UNREAD
 
@@ -56,7 +55,7 @@ def test_a_node_runs_even_if_its_output_is_a_broken_pipe(tmp_path: Path) -> None
     node = subprocess.Popen([sys.executable, "-m", "walrusmq", *words], stdout=writing, stderr=subprocess.PIPE)
     os.close(writing)
     try:
-        asyncio.run(until((tmp_path / "ready").exists))
+        eventually((tmp_path / "ready").exists)
         node.terminate()
         _, errors = node.communicate(timeout=PATIENCE_S)
     finally:

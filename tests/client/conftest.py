@@ -1,9 +1,7 @@
-"""Brokers for the clients: one node, and with ``-m soak`` three nodes and Apache Kafka. Tests may be coroutines."""
+"""Brokers for the clients: one node, and with ``-m soak`` three nodes and Apache Kafka."""
 
 from __future__ import annotations
 
-import asyncio
-import inspect
 from collections.abc import Iterator
 from uuid import uuid4
 
@@ -14,17 +12,6 @@ from support.clusters import cluster
 
 ROTATION = {"log.roll.ms": 200, "max.segment.entries": 2000, "monitor.check.ms": 50, "log.retention.ms": -1}
 """Most tests take less than a second, so a slower rotation would miss them."""
-TEST_LIMIT_S = 100
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run a test that is a coroutine, within a time limit."""
-    if not inspect.iscoroutinefunction(pyfuncitem.obj):
-        return None
-    arguments = {name: pyfuncitem.funcargs[name] for name in pyfuncitem._fixtureinfo.argnames}
-    asyncio.run(asyncio.wait_for(pyfuncitem.obj(**arguments), TEST_LIMIT_S))
-    return True
 
 
 @pytest.fixture(

@@ -12,8 +12,6 @@ from walrusmq.client import Admin, BrokerError
 from walrusmq.client.cluster import Cluster
 from walrusmq.protocol.error_codes import ErrorCode
 
-pytestmark = pytest.mark.asyncio
-
 
 @asynccontextmanager
 async def connected(bootstrap: str) -> AsyncIterator[tuple[Cluster, Admin]]:

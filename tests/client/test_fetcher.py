@@ -144,7 +144,7 @@ async def test_records_of_the_old_format_are_called_by_their_name(broker):
             await consumer.getone()
 
 
-def test_with_a_frozen_clock_a_read_works_or_raises_with_advice(broker):
+async def test_with_a_frozen_clock_a_read_works_or_raises_with_advice(broker):
     async def read():
         async with Consumer(broker.address, "t") as consumer:
             assert await partitions_read(consumer) == {0, 1}
@@ -154,7 +154,7 @@ def test_with_a_frozen_clock_a_read_works_or_raises_with_advice(broker):
                 await consumer.getone()
 
     with freeze_time("2020-01-01"):
-        asyncio.run(read())
+        await read()
 
 
 async def test_another_event_loop_is_refused(broker):

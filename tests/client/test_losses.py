@@ -16,8 +16,6 @@ from support.embedded import running_node
 
 from walrusmq.client import Admin, BrokerError, Closed, Consumer, Producer, batch
 
-pytestmark = pytest.mark.asyncio
-
 BAD_NAME = "no/slashes"
 YEAR_3000_MS = 32_503_680_000_000
 

@@ -54,7 +54,6 @@ async def test_a_lost_record_marks_its_span_and_still_raises(bootstrap: str) -> 
     assert (span.status.status_code, span.attributes["error.type"]) == (StatusCode.ERROR, "BrokerError")
 
 
-@pytest.mark.asyncio
 async def test_spans_have_the_attributes_of_the_conventions(bootstrap: str, topic: str) -> None:
     provider, exporter = recording()
     async with Producer(bootstrap, tracer=Tracing(provider), client_id="shop", acks=0) as producer:

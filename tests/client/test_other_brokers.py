@@ -25,8 +25,6 @@ from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPa
 from walrusmq.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from walrusmq.protocol.messages.metadata import MetadataResponse
 
-pytestmark = pytest.mark.asyncio
-
 PAUSE_MS = 700
 GROUPS = ListGroupsResponse(groups=[ListedGroup(group_id="g", group_state="Empty")])
 CHANGES = {

@@ -19,8 +19,6 @@ from walrusmq.protocol.messages.produce import PartitionProduceResponse, Produce
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import codec_in, parse_header
 
-pytestmark = pytest.mark.asyncio
-
 KEYS = [b"%d" % number for number in range(30)]
 
 

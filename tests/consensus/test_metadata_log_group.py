@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
@@ -18,21 +19,19 @@ from walrusmq.consensus.errors import LogNotRunning, ProposalUncertain, TooManyP
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
 
 
-def run(scenario: Callable[[LogGroup], Awaitable[None]], **settings: Any) -> None:
-    async def bounded() -> None:
-        group = LogGroup(**settings)
-        async with asyncio.timeout(2 * PATIENCE_S):
-            await group.start(1)
-            try:
-                await scenario(group)
-            finally:
-                await group.stop_all()
-
-    asyncio.run(bounded())
+@asynccontextmanager
+async def running_group(**settings: Any) -> AsyncIterator[LogGroup]:
+    group = LogGroup(**settings)
+    async with asyncio.timeout(2 * PATIENCE_S):
+        await group.start(1)
+        try:
+            yield group
+        finally:
+            await group.stop_all()
 
 
-def test_commands_from_any_member_are_applied_everywhere_in_the_same_order() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_commands_from_any_member_are_applied_everywhere_in_the_same_order() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         commands = [b"%d" % number for number in range(150)]
         answers = [group.logs[1 + place % 3].propose(command) for place, command in enumerate(commands)]
@@ -40,30 +39,24 @@ def test_commands_from_any_member_are_applied_everywhere_in_the_same_order() -> 
         await group.agree(lambda applied: len(applied) == 150)
         assert sorted(group.journals[1].applied) == sorted(commands)
 
-    run(scenario)
 
-
-def test_a_refusal_by_the_state_machine_reaches_a_proposer_on_a_follower() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_refusal_by_the_state_machine_reaches_a_proposer_on_a_follower() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         assert type((await outcomes([group.logs[2].propose(b"no")]))[0]) is InvalidRequest
 
-    run(scenario)
 
-
-def test_a_command_is_answered_even_if_it_is_applied_before_its_index_is_known() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_command_is_answered_even_if_it_is_applied_before_its_index_is_known() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         follower = group.followers()[0]
         group.before_forward_is_answered = lambda: until(lambda: follower.applied_index >= leader.core.log.last_index)  # type: ignore[method-assign]
         assert await follower.propose(b"a") == b"done a"
 
-    run(scenario)
 
-
-def test_a_new_leader_accepts_commands_and_keeps_the_acknowledged_ones() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_new_leader_accepts_commands_and_keeps_the_acknowledged_ones() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         await outcomes([group.logs[1].propose(b"%d" % number) for number in range(20)])
         await group.stop((await group.leader()).core.node_id)
@@ -73,15 +66,13 @@ def test_a_new_leader_accepts_commands_and_keeps_the_acknowledged_ones() -> None
         await group.start(({1, 2, 3} - group.logs.keys()).pop())
         await group.agree(lambda applied: len(applied) == 21)
 
-    run(scenario)
 
-
-def test_without_a_majority_a_command_times_out_with_an_unknown_outcome(
+async def test_without_a_majority_a_command_times_out_with_an_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 0.3)
 
-    async def scenario(group: LogGroup) -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         group.cut_off = {node_id for node_id in group.logs if node_id != leader.core.node_id}
@@ -94,11 +85,9 @@ def test_without_a_majority_a_command_times_out_with_an_unknown_outcome(
         assert b"refused" not in group.journals[leader.core.node_id].applied
         await group.agree(lambda applied: True)
 
-    run(scenario)
 
-
-def test_a_lagging_member_gets_a_snapshot_and_the_entries_after_it() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_lagging_member_gets_a_snapshot_and_the_entries_after_it() -> None:
+    async with running_group(snapshot_every_entries=20, log_file_bytes=500) as group:
         await group.grow(2, 3)
         leader = await group.leader()
         late = group.followers()[0].core.node_id
@@ -112,11 +101,9 @@ def test_a_lagging_member_gets_a_snapshot_and_the_entries_after_it() -> None:
         await group.start(late)
         await group.agree(lambda applied: len(applied) == 200)
 
-    run(scenario, snapshot_every_entries=20, log_file_bytes=500)
 
-
-def test_a_snapshot_is_taken_even_under_constant_writes() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_snapshot_is_taken_even_under_constant_writes() -> None:
+    async with running_group(snapshot_every_entries=50) as group:
         answers = []
         async with asyncio.timeout(PATIENCE_S):
             while not any(name.endswith(".snapshot") for name in group.disks[1].listdir(FOLDER)):
@@ -124,11 +111,9 @@ def test_a_snapshot_is_taken_even_under_constant_writes() -> None:
                 await asyncio.sleep(0)
         await outcomes(answers)
 
-    run(scenario, snapshot_every_entries=50)
 
-
-def test_a_proposal_overtaken_by_a_snapshot_fails_promptly_as_uncertain() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_proposal_overtaken_by_a_snapshot_fails_promptly_as_uncertain() -> None:
+    async with running_group(snapshot_every_entries=10, log_file_bytes=500) as group:
         await group.grow(2, 3)
         leader = await group.leader()
         follower = group.followers()[0]
@@ -149,11 +134,9 @@ def test_a_proposal_overtaken_by_a_snapshot_fails_promptly_as_uncertain() -> Non
         assert type(answer) is ProposalUncertain
         assert "snapshot" in str(answer)
 
-    run(scenario, snapshot_every_entries=10, log_file_bytes=500)
 
-
-def test_stopping_fails_a_forwarded_proposal_as_uncertain() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_stopping_fails_a_forwarded_proposal_as_uncertain() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         follower = group.followers()[0]
         forwarded = asyncio.Event()
@@ -168,11 +151,9 @@ def test_stopping_fails_a_forwarded_proposal_as_uncertain() -> None:
         await group.stop(follower.core.node_id)
         assert type((await outcomes([answer]))[0]) is ProposalUncertain
 
-    run(scenario)
 
-
-def test_a_proposal_cancelled_before_it_is_forwarded_is_refused() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_proposal_cancelled_before_it_is_forwarded_is_refused() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         follower = group.followers()[0]
         answer = follower.propose(b"a")
@@ -180,11 +161,9 @@ def test_a_proposal_cancelled_before_it_is_forwarded_is_refused() -> None:
             task.cancel()
         assert type((await outcomes([answer]))[0]) is LogNotRunning
 
-    run(scenario)
 
-
-def test_a_failed_member_refuses_proposals_that_wait_for_a_leader() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_failed_member_refuses_proposals_that_wait_for_a_leader() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         follower = group.followers()[0]
         group.cut_off = {follower.core.node_id}
@@ -194,13 +173,11 @@ def test_a_failed_member_refuses_proposals_that_wait_for_a_leader() -> None:
         async with asyncio.timeout(PATIENCE_S):
             assert type((await outcomes([answer]))[0]) is LogNotRunning
 
-    run(scenario)
 
-
-def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forwarding, "MAX_FORWARDED_PROPOSALS", 5)
 
-    async def scenario(group: LogGroup) -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         follower = group.followers()[0]
         group.cut_off = {follower.core.node_id}
@@ -209,11 +186,9 @@ def test_commands_that_wait_for_a_leader_are_limited(monkeypatch: pytest.MonkeyP
         group.cut_off = set()
         assert await outcomes(answers[:5]) == [b"done %d" % number for number in range(5)]
 
-    run(scenario)
 
-
-def test_a_leader_whose_disk_fails_hands_over_and_commands_continue() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_leader_whose_disk_fails_hands_over_and_commands_continue() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         disk = group.disks[leader.core.node_id]
@@ -228,11 +203,9 @@ def test_a_leader_whose_disk_fails_hands_over_and_commands_continue() -> None:
         await group.agree(lambda applied: applied[-1:] == [b"b"])
         assert await leader.propose(b"c") == b"done c"
 
-    run(scenario)
 
-
-def test_a_member_whose_disk_fails_can_be_stopped() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_member_whose_disk_fails_can_be_stopped() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         follower = group.followers()[0]
         disk = group.disks[follower.core.node_id]
@@ -245,11 +218,9 @@ def test_a_member_whose_disk_fails_can_be_stopped() -> None:
         await group.start(follower.core.node_id)
         await group.agree(lambda applied: applied == [b"a"])
 
-    run(scenario)
 
-
-def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
+    async with running_group() as group:
         await group.grow(2)
         leader = await group.leader()
         (follower,) = group.followers()
@@ -270,22 +241,18 @@ def test_a_follower_acknowledges_nothing_before_it_is_synced() -> None:
         held_back.set()
         assert await answer == b"done a"
 
-    run(scenario)
 
-
-def test_an_exception_in_a_callback_stops_the_log_and_is_reported() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_an_exception_in_a_callback_stops_the_log_and_is_reported() -> None:
+    async with running_group() as group:
         log = group.logs[1]
         log._on_change = lambda now_s: 1 // 0  # type: ignore[assignment, return-value]
         (answer,) = await outcomes([log.propose(b"a")])
         assert type(answer) in (ProposalUncertain, LogNotRunning)
         assert [type(failure) for failure in group.failures] == [ZeroDivisionError]
 
-    run(scenario)
 
-
-def test_proposals_succeed_during_a_leadership_transfer() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_proposals_succeed_during_a_leadership_transfer() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         for _ in range(4):
             leader = await group.leader()
@@ -297,11 +264,9 @@ def test_proposals_succeed_during_a_leadership_transfer() -> None:
             assert set(await outcomes(answers)) == {b"done %d" % number for number in range(30)}
         assert max(log.term for log in group.logs.values()) < 12, "each time at the first election"
 
-    run(scenario)
 
-
-def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         await leader.hand_over({leader.core.node_id, 7}, PATIENCE_S)
@@ -312,11 +277,9 @@ def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
         await group.logs[other].hand_over({1, 2, 3}, PATIENCE_S)  # not the leader, so nothing happens
         assert group.logs[successor].core.takes_proposals
 
-    run(scenario)
 
-
-def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> None:
-    async def scenario(group: LogGroup) -> None:
+async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> None:
+    async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
         dead = group.followers()[0].core.node_id
@@ -328,5 +291,3 @@ def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> Non
         assert await answer == b"done meanwhile"
         assert await leader.propose(b"later") == b"done later"
         assert leader.core.leadership is not None
-
-    run(scenario)

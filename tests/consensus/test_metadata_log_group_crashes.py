@@ -142,19 +142,16 @@ async def abandon(log: MetadataLog) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_acknowledged_commands_are_applied_once_everywhere_and_refused_ones_nowhere(
+async def test_acknowledged_commands_are_applied_once_everywhere_and_refused_ones_nowhere(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 2.0)
 
-    async def scenario() -> None:
-        storm = Storm(seed)
-        async with asyncio.timeout(3 * PATIENCE_S):
-            try:
-                await storm.rage()
-                await storm.settle()
-            finally:
-                await storm.group.stop_all()
-        assert storm.acknowledged
-
-    asyncio.run(scenario())
+    storm = Storm(seed)
+    async with asyncio.timeout(3 * PATIENCE_S):
+        try:
+            await storm.rage()
+            await storm.settle()
+        finally:
+            await storm.group.stop_all()
+    assert storm.acknowledged

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -17,95 +16,73 @@ def answer() -> asyncio.Future[Any]:
     return asyncio.get_running_loop().create_future()
 
 
-def run(scenario: Callable[[], Awaitable[None]]) -> None:
-    async def main() -> None:
-        await scenario()
-
-    asyncio.run(main())
-
-
-def test_the_committed_term_gets_the_result_and_others_at_that_index_are_refused() -> None:
-    async def scenario() -> None:
-        proposals = Proposals()
-        answers = [answer() for _ in range(3)]
-        for term, each in enumerate(answers, 1):
-            proposals.await_outcome((7, term), each, 10.0)
-        proposals.decided(7, 2, "result", None)
-        assert answers[1].result() == "result"
-        assert [type(each.exception()) for each in (answers[0], answers[2])] == [ProposalRefused, ProposalRefused]
-        assert not proposals
-
-    run(scenario)
+async def test_the_committed_term_gets_the_result_and_others_at_that_index_are_refused() -> None:
+    proposals = Proposals()
+    answers = [answer() for _ in range(3)]
+    for term, each in enumerate(answers, 1):
+        proposals.await_outcome((7, term), each, 10.0)
+    proposals.decided(7, 2, "result", None)
+    assert answers[1].result() == "result"
+    assert [type(each.exception()) for each in (answers[0], answers[2])] == [ProposalRefused, ProposalRefused]
+    assert not proposals
 
 
-def test_an_early_outcome_is_only_remembered_temporarily(
+async def test_an_early_outcome_is_only_remembered_temporarily(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "MAX_REMEMBERED_OUTCOMES", 3)
 
-    async def scenario() -> None:
-        proposals = Proposals()
-        proposals.decided(1, 1, "before", None)
-        with proposals.remembering():
-            for index in range(2, 7):
-                proposals.decided(index, 1, f"result {index}", None)
-            answers = {index: answer() for index in range(1, 8)}
-            for index, each in answers.items():
-                proposals.await_outcome((index, 1), each, 10.0)
-            assert [answers[index].result() for index in (4, 5, 6)] == ["result 4", "result 5", "result 6"]
-            assert [type(answers[index].exception()) for index in (1, 2, 3)] == [ProposalUncertain] * 3
-            assert not answers[7].done()
-        late = answer()
-        proposals.await_outcome((6, 1), late, 10.0)
-        assert type(late.exception()) is ProposalUncertain
-
-    run(scenario)
+    proposals = Proposals()
+    proposals.decided(1, 1, "before", None)
+    with proposals.remembering():
+        for index in range(2, 7):
+            proposals.decided(index, 1, f"result {index}", None)
+        answers = {index: answer() for index in range(1, 8)}
+        for index, each in answers.items():
+            proposals.await_outcome((index, 1), each, 10.0)
+        assert [answers[index].result() for index in (4, 5, 6)] == ["result 4", "result 5", "result 6"]
+        assert [type(answers[index].exception()) for index in (1, 2, 3)] == [ProposalUncertain] * 3
+        assert not answers[7].done()
+    late = answer()
+    proposals.await_outcome((6, 1), late, 10.0)
+    assert type(late.exception()) is ProposalUncertain
 
 
-def test_only_overdue_proposals_expire() -> None:
-    async def scenario() -> None:
-        proposals = Proposals()
-        early, late, alone = answer(), answer(), answer()
-        proposals.await_outcome((7, 1), early, 1.0)
-        proposals.await_outcome((7, 2), late, 3.0)
-        proposals.await_outcome((8, 2), alone, 1.5)
-        proposals.expire(2.0)
-        assert [type(each.exception()) for each in (early, alone)] == [ProposalUncertain] * 2
-        assert not late.done()
-        proposals.decided(7, 2, "result", None)
-        assert late.result() == "result"
-
-    run(scenario)
+async def test_only_overdue_proposals_expire() -> None:
+    proposals = Proposals()
+    early, late, alone = answer(), answer(), answer()
+    proposals.await_outcome((7, 1), early, 1.0)
+    proposals.await_outcome((7, 2), late, 3.0)
+    proposals.await_outcome((8, 2), alone, 1.5)
+    proposals.expire(2.0)
+    assert [type(each.exception()) for each in (early, alone)] == [ProposalUncertain] * 2
+    assert not late.done()
+    proposals.decided(7, 2, "result", None)
+    assert late.result() == "result"
 
 
-def test_proposals_covered_by_a_snapshot_fail_as_uncertain() -> None:
-    async def scenario() -> None:
-        proposals = Proposals()
-        behind, ahead, late = answer(), answer(), answer()
-        proposals.await_outcome((7, 1), behind, 10.0)
-        proposals.await_outcome((9, 1), ahead, 10.0)
-        proposals.passed(8, lambda: ProposalUncertain("a snapshot"))
-        proposals.await_outcome((8, 1), late, 10.0)
-        assert [type(each.exception()) for each in (behind, late)] == [ProposalUncertain] * 2
-        assert not ahead.done()
-
-    run(scenario)
+async def test_proposals_covered_by_a_snapshot_fail_as_uncertain() -> None:
+    proposals = Proposals()
+    behind, ahead, late = answer(), answer(), answer()
+    proposals.await_outcome((7, 1), behind, 10.0)
+    proposals.await_outcome((9, 1), ahead, 10.0)
+    proposals.passed(8, lambda: ProposalUncertain("a snapshot"))
+    proposals.await_outcome((8, 1), late, 10.0)
+    assert [type(each.exception()) for each in (behind, late)] == [ProposalUncertain] * 2
+    assert not ahead.done()
 
 
-def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_UNDECIDED_PROPOSALS", 3)
     monkeypatch.setattr(module, "MAX_WAITING_PROPOSALS", 5)
 
-    async def scenario() -> None:
-        proposals = Proposals()
-        for _ in range(5):
-            proposals.add(Proposal(b"x", answer()))
-        with pytest.raises(TooManyProposals):
-            proposals.add(Proposal(b"x", answer()))
-        for index, proposal in enumerate(proposals.take_round(), 1):
-            proposals.await_outcome((index, 1), proposal.answer, 10.0)
-        assert (index, proposals.has_waiting) == (3, True)
-        proposals.decided(1, 1, None, None)
-        assert len(list(proposals.take_round())) == 2
-
-    run(scenario)
+    proposals = Proposals()
+    for _ in range(5):
+        proposals.add(Proposal(b"x", answer()))
+    with pytest.raises(TooManyProposals):
+        proposals.add(Proposal(b"x", answer()))
+    for index, proposal in enumerate(proposals.take_round(), 1):
+        proposals.await_outcome((index, 1), proposal.answer, 10.0)
+    assert (index, proposals.has_waiting) == (3, True)
+    proposals.decided(1, 1, None, None)
+    assert len(list(proposals.take_round())) == 2

@@ -64,12 +64,9 @@ def test_records_round_trip_with_acks_or_idempotence(broker: BrokerProcess, topi
 
 
 @pytest.mark.usefixtures("rolls_over")
-def test_records_round_trip_without_acks(broker: BrokerProcess, topic: str) -> None:
+async def test_records_round_trip_without_acks(broker: BrokerProcess, topic: str) -> None:
     sent = samples(RECORDS)
 
-    async def send() -> None:
-        async with asyncio.timeout(TIMEOUT_S):
-            await produce(broker.bootstrap, topic, sent, acks=0)
-
-    asyncio.run(send())
+    async with asyncio.timeout(TIMEOUT_S):
+        await produce(broker.bootstrap, topic, sent, acks=0)
     check_same(confluent_consume(broker.bootstrap, topic, RECORDS), sent)

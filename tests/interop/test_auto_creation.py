@@ -56,13 +56,10 @@ def test_kafka_python_creates_a_topic_with_its_first_record(broker: BrokerProces
 
 
 @pytest.mark.usefixtures("no_complaints")
-def test_aiokafka_creates_a_topic_with_its_first_record(broker: BrokerProcess) -> None:
-    async def send() -> int:
-        async with asyncio.timeout(TIMEOUT_S), AIOKafkaProducer(bootstrap_servers=broker.bootstrap) as producer:
-            metadata = await producer.send_and_wait("by-aiokafka", RECORD.value, RECORD.key)
-            return int(metadata.offset)
-
-    assert asyncio.run(send()) == 0
+async def test_aiokafka_creates_a_topic_with_its_first_record(broker: BrokerProcess) -> None:
+    async with asyncio.timeout(TIMEOUT_S), AIOKafkaProducer(bootstrap_servers=broker.bootstrap) as producer:
+        metadata = await producer.send_and_wait("by-aiokafka", RECORD.value, RECORD.key)
+        assert int(metadata.offset) == 0
     assert consume(broker.bootstrap, "by-aiokafka", 1) == FIRST
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 
-import pytest
 from confluent_kafka import Producer
 from support.confluent import delivered_offset
 from support.crash_disk import CrashDisk
@@ -11,8 +10,6 @@ from support.reading import read_all
 
 from walrusmq.broker.handlers import produce
 from walrusmq.broker.handlers.produce import ProduceAnswer
-
-pytestmark = pytest.mark.asyncio
 
 
 async def test_a_batch_that_timed_out_is_stored_once_and_delivered_without_an_offset(tmp_path, monkeypatch):

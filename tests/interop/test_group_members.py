@@ -68,8 +68,8 @@ async def restart_a_static_member(broker: BrokerProcess, topic: str) -> None:
             assert (stays._coordinator.generation, back._coordinator.generation) == (generation, generation)
 
 
-def test_a_static_member_comes_back_to_the_same_partitions_in_the_same_generation(broker: BrokerProcess) -> None:
-    asyncio.run(restart_a_static_member(broker, make_topic(broker, partitions=4)))
+async def test_a_static_member_comes_back_to_the_same_partitions_in_the_same_generation(broker: BrokerProcess) -> None:
+    await restart_a_static_member(broker, make_topic(broker, partitions=4))
 
 
 async def read_all_asynchronously(broker: BrokerProcess, topic: str) -> list[bytes]:
@@ -100,10 +100,10 @@ async def read_twice(broker: BrokerProcess, topic: str) -> list[list[bytes]]:
     return await asyncio.gather(read_all_asynchronously(broker, topic), asyncio.to_thread(read_all, broker, topic))
 
 
-def test_two_groups_each_read_all_of_a_topic(broker: BrokerProcess, topic: str) -> None:
+async def test_two_groups_each_read_all_of_a_topic(broker: BrokerProcess, topic: str) -> None:
     """Some fake brokers deliver the records to the first group only."""
     values = produce(broker, topic)
-    assert asyncio.run(read_twice(broker, topic)) == [values, values]
+    assert await read_twice(broker, topic) == [values, values]
 
 
 def join(client: RawClient, group: str, member_id: str, metadata: bytes) -> JoinGroupResponse:

@@ -134,10 +134,10 @@ def test_members_resume_within_a_session_and_commits_are_exact(
     members.close()
 
 
-def test_aiokafka_members_resume_after_a_kill(start_broker: StartBroker) -> None:
+async def test_aiokafka_members_resume_after_a_kill(start_broker: StartBroker) -> None:
     broker = start_broker()
     topic = make_topic(broker, partitions=PARTITIONS)
-    asyncio.run(resume(broker, topic))
+    await resume(broker, topic)
 
 
 async def resume(broker: BrokerProcess, topic: str) -> None:

@@ -45,25 +45,19 @@ def test_a_peak_is_remembered_for_one_window_and_forgotten_after_two() -> None:
     assert lag.max_seconds == 0.0
 
 
-def test_a_blocked_loop_shows_as_lag() -> None:
-    async def measure() -> float:
-        lag = LoopLag()
-        lag.start()
-        hold_the_loop(TICK_SECONDS + 0.2)
-        await let_timers_run()
-        lag.stop()
-        return lag.max_seconds
-
-    assert asyncio.run(measure()) >= 0.2
+async def test_a_blocked_loop_shows_as_lag() -> None:
+    lag = LoopLag()
+    lag.start()
+    hold_the_loop(TICK_SECONDS + 0.2)
+    await let_timers_run()
+    lag.stop()
+    assert lag.max_seconds >= 0.2
 
 
-def test_a_stopped_probe_does_not_tick() -> None:
-    async def measure() -> float:
-        lag = LoopLag()
-        lag.start()
-        lag.stop()
-        hold_the_loop(TICK_SECONDS + 0.2)
-        await let_timers_run()
-        return lag.max_seconds
-
-    assert asyncio.run(measure()) == 0.0
+async def test_a_stopped_probe_does_not_tick() -> None:
+    lag = LoopLag()
+    lag.start()
+    lag.stop()
+    hold_the_loop(TICK_SECONDS + 0.2)
+    await let_timers_run()
+    assert lag.max_seconds == 0.0

@@ -9,8 +9,6 @@ from support.released_folders import RELEASES, contents, expectation, unpack, wh
 
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 
-pytestmark = pytest.mark.asyncio
-
 NAMES = sorted(path.stem for path in RELEASES.glob("*.json"))
 FOLDERS = [(release, name) for release in NAMES for name in expectation(release)["folders"]]
 

@@ -21,7 +21,6 @@ def test_the_listing_has_every_kind():
     assert {name.split()[0] for name in RELEASED} == set(kinds.split())
 
 
-@pytest.mark.asyncio
 async def test_a_node_serves_the_released_routes(tmp_path):
     async def status(path):
         reader, writer = await asyncio.open_connection(*node.http_address)

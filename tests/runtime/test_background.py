@@ -9,7 +9,6 @@ import time
 from functools import partial
 
 import pytest
-from support.segment_stores import in_loop
 from support.waiting import until
 
 from walrusmq.runtime import background as background_module
@@ -24,7 +23,6 @@ def broken() -> None:
     raise OSError("no such luck")
 
 
-@in_loop
 async def test_work_is_done_in_order_on_one_thread() -> None:
     background = Background("test")
     done: list[tuple[int, str]] = []
@@ -39,7 +37,6 @@ async def test_work_is_done_in_order_on_one_thread() -> None:
     await background.stop()
 
 
-@in_loop
 async def test_results_and_errors_reach_the_caller() -> None:
     background = Background("test")
     assert await background.run(lambda: 42) == 42
@@ -48,7 +45,6 @@ async def test_results_and_errors_reach_the_caller() -> None:
     await background.stop()
 
 
-@in_loop
 async def test_a_failure_in_unawaited_work_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     background = Background("test")
     with caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
@@ -57,7 +53,6 @@ async def test_a_failure_in_unawaited_work_is_logged(caplog: pytest.LogCaptureFi
     assert caplog.messages == ["removing something failed: no such luck"]
 
 
-@in_loop
 async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
     threads = threading.active_count()
     background = Background("test")
@@ -70,7 +65,6 @@ async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
     assert threading.active_count() == threads
 
 
-@in_loop
 async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
     background = Background("test-files")
     removals = Removals(background)
@@ -86,7 +80,6 @@ async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
     assert done == ["at once", "soon", "later"]
 
 
-@in_loop
 async def test_a_busy_client_does_not_block_others() -> None:
     threads, gate, outcomes = FairThreads("test", 2), threading.Event(), asyncio.Queue[object]()
     for _ in range(5):
@@ -98,7 +91,6 @@ async def test_a_busy_client_does_not_block_others() -> None:
     threads.stop()
 
 
-@in_loop
 async def test_the_client_with_the_least_thread_time_goes_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -112,7 +104,6 @@ async def test_the_client_with_the_least_thread_time_goes_next(
     threads.stop()
 
 
-@in_loop
 async def test_an_exception_on_a_shared_thread_is_delivered_and_later_work_still_runs() -> None:
     threads, outcomes = FairThreads("test", 1), asyncio.Queue[object]()
     for work in (broken, lambda: "done"):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import sys
 from pathlib import Path
@@ -65,16 +64,13 @@ def test_loopback_addresses_are_recognised(host: str, is_own: bool) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a connection choose")
-def test_local_connections_are_not_paced(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node):
-            await until(lambda: bool(node.listener.connections))
-            (connection,) = node.listener.connections
-            accepted = connection._transport.get_extra_info("socket")  # type: ignore[union-attr]
-            chosen = accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16)
-            assert chosen.rstrip(b"\0") == UNPACED
-
-    asyncio.run(scenario())
+async def test_local_connections_are_not_paced(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node):
+        await until(lambda: bool(node.listener.connections))
+        (connection,) = node.listener.connections
+        accepted = connection._transport.get_extra_info("socket")  # type: ignore[union-attr]
+        chosen = accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, 16)
+        assert chosen.rstrip(b"\0") == UNPACED
 
 
 def test_a_failure_to_disable_pacing_is_ignored() -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
-from typing import Any
 
 import pytest
 
@@ -28,57 +26,43 @@ class Work:
         return self.begun
 
 
-def run(scenario: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    asyncio.run(scenario())
+async def test_concurrent_callers_share_a_result_and_a_later_one_gets_a_new_one() -> None:
+    shared, work = SharedWork(), Work()
+    asking = [asyncio.create_task(shared.outcome("a", work)) for _ in range(5)]
+    await asyncio.sleep(0)
+    other = asyncio.create_task(shared.outcome("b", work))
+    await asyncio.sleep(0.001)
+    assert work.begun == 2
+    work.may_end.set()
+    assert len(set(await asyncio.gather(*asking))) == 1
+    await other
+    assert await shared.outcome("a", work) == 3
 
 
-def test_concurrent_callers_share_a_result_and_a_later_one_gets_a_new_one() -> None:
-    async def scenario() -> None:
-        shared, work = SharedWork(), Work()
-        asking = [asyncio.create_task(shared.outcome("a", work)) for _ in range(5)]
-        await asyncio.sleep(0)
-        other = asyncio.create_task(shared.outcome("b", work))
-        await asyncio.sleep(0.001)
-        assert work.begun == 2
-        work.may_end.set()
-        assert len(set(await asyncio.gather(*asking))) == 1
-        await other
-        assert await shared.outcome("a", work) == 3
-
-    run(scenario)
+async def test_cancelling_one_caller_does_not_affect_the_others() -> None:
+    shared, work = SharedWork(), Work()
+    impatient = asyncio.create_task(shared.outcome("a", work))
+    patient = asyncio.create_task(shared.outcome("a", work))
+    await asyncio.sleep(0.001)
+    impatient.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await impatient
+    work.may_end.set()
+    assert await patient == 1
 
 
-def test_cancelling_one_caller_does_not_affect_the_others() -> None:
-    async def scenario() -> None:
-        shared, work = SharedWork(), Work()
-        impatient = asyncio.create_task(shared.outcome("a", work))
-        patient = asyncio.create_task(shared.outcome("a", work))
-        await asyncio.sleep(0.001)
-        impatient.cancel()
-        with pytest.raises(asyncio.CancelledError):
-            await impatient
-        work.may_end.set()
-        assert await patient == 1
-
-    run(scenario)
+async def test_all_callers_get_the_error_and_the_next_call_starts_again() -> None:
+    shared, failing = SharedWork(), Work(ValueError("no"))
+    asking = [asyncio.create_task(shared.outcome("a", failing)) for _ in range(2)]
+    failing.may_end.set()
+    for each in asking:
+        with pytest.raises(ValueError, match="no"):
+            await each
+    well = Work()
+    well.may_end.set()
+    assert await shared.outcome("a", well) == 1
 
 
-def test_all_callers_get_the_error_and_the_next_call_starts_again() -> None:
-    async def scenario() -> None:
-        shared, failing = SharedWork(), Work(ValueError("no"))
-        asking = [asyncio.create_task(shared.outcome("a", failing)) for _ in range(2)]
-        failing.may_end.set()
-        for each in asking:
-            with pytest.raises(ValueError, match="no"):
-                await each
-        well = Work()
-        well.may_end.set()
-        assert await shared.outcome("a", well) == 1
-
-    run(scenario)
-
-
-@pytest.mark.asyncio
 async def test_periodic_work_is_repeated_after_a_failure_until_it_is_ended(caplog: pytest.LogCaptureFixture) -> None:
     tasks, runs = Tasks(logging.getLogger("test")), asyncio.Queue()
 

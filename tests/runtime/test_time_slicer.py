@@ -6,12 +6,10 @@ import asyncio
 from collections.abc import Generator
 from itertools import count
 
-import pytest
-
 from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
 
 
-def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
+async def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
     done: list[str] = []
 
     async def work(name: str, shared: TimeSlicer) -> None:
@@ -26,32 +24,28 @@ def test_only_one_slice_of_work_runs_per_loop_iteration() -> None:
             await asyncio.sleep(0)
             assert len(done) - before <= (3 if before < 3 else 1), "the first step is taken at once"
 
-    asyncio.run(scenario())
+    await scenario()
     assert done == ["a0", "b0", "c0", "a1", "b1", "c1", "a2", "b2", "c2"]
 
 
-def test_cancelled_work_does_not_block_other_work() -> None:
-    async def scenario() -> None:
-        shared = TimeSlicer(count().__next__)
-        given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
-        await asyncio.sleep(0)
-        given_up.cancel()
-        async with asyncio.timeout(5):
-            await other
-
-    asyncio.run(scenario())
+async def test_cancelled_work_does_not_block_other_work() -> None:
+    shared = TimeSlicer(count().__next__)
+    given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
+    await asyncio.sleep(0)
+    given_up.cancel()
+    async with asyncio.timeout(5):
+        await other
 
 
-def test_a_generator_runs_to_completion_and_returns_its_result() -> None:
+async def test_a_generator_runs_to_completion_and_returns_its_result() -> None:
     def steps() -> Generator[None, None, str]:
         yield
         yield
         return "result"
 
-    assert asyncio.run(TimeSlicer(count().__next__).run(steps())) == "result"
+    assert await TimeSlicer(count().__next__).run(steps()) == "result"
 
 
-@pytest.mark.asyncio
 async def test_all_queued_work_shares_one_budget_and_callbacks_dont_wait_for_every_coroutine() -> None:
     done: list[str] = []
     slicer = TimeSlicer(lambda: len(done) / 1024)

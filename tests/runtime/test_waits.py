@@ -62,133 +62,109 @@ class Bench:
         self.on_ring(group_id)
 
 
-def test_alarms_ring_in_deadline_order() -> None:
-    async def scenario() -> None:
-        bench = Bench()
-        for group_id, after_ms in (("late", 3), ("soon", 1), ("later", 10_000), ("now", 0)):
-            bench.alarms.arm(group_id, bench.now_ms + after_ms)
-        bench.now_ms += 5
-        await until(lambda: len(bench.rung) == 3)
-        assert bench.rung == ["now", "soon", "late"]
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+async def test_alarms_ring_in_deadline_order() -> None:
+    bench = Bench()
+    for group_id, after_ms in (("late", 3), ("soon", 1), ("later", 10_000), ("now", 0)):
+        bench.alarms.arm(group_id, bench.now_ms + after_ms)
+    bench.now_ms += 5
+    await until(lambda: len(bench.rung) == 3)
+    assert bench.rung == ["now", "soon", "late"]
+    bench.alarms.stop()
 
 
-def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        loop = asyncio.get_running_loop()
-        bench = Bench()
-        for number in range(1, ALARM_GRAIN_MS + 1):
-            bench.alarms.arm(f"g{number}", bench.now_ms + number)
-        timers: list[float] = []
-        monkeypatch.setattr(loop, "call_later", lambda delay_s, *_: timers.append(delay_s))
-        bench.alarms._time_is_up()
-        assert bench.rung == [], "never early"
-        assert timers == [ALARM_GRAIN_MS / 1000]
-        bench.now_ms += ALARM_GRAIN_MS
-        bench.alarms._time_is_up()
-        assert len(bench.rung) == ALARM_GRAIN_MS
-
-    asyncio.run(scenario())
+async def test_deadlines_near_each_other_ring_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    loop = asyncio.get_running_loop()
+    bench = Bench()
+    for number in range(1, ALARM_GRAIN_MS + 1):
+        bench.alarms.arm(f"g{number}", bench.now_ms + number)
+    timers: list[float] = []
+    monkeypatch.setattr(loop, "call_later", lambda delay_s, *_: timers.append(delay_s))
+    bench.alarms._time_is_up()
+    assert bench.rung == [], "never early"
+    assert timers == [ALARM_GRAIN_MS / 1000]
+    bench.now_ms += ALARM_GRAIN_MS
+    bench.alarms._time_is_up()
+    assert len(bench.rung) == ALARM_GRAIN_MS
 
 
-def test_many_simultaneous_alarms_are_spread_over_several_turns() -> None:
-    async def scenario() -> None:
-        bench = Bench()
-        bench.slicer.clock = lambda: len(bench.rung) * SLICE_S
-        for number in range(3):
-            bench.alarms.arm(f"g{number}", bench.now_ms)
-        bench.alarms._time_is_up()
-        assert len(bench.rung) < 3
-        await until(lambda: len(bench.rung) == 3)
-
-    asyncio.run(scenario())
+async def test_many_simultaneous_alarms_are_spread_over_several_turns() -> None:
+    bench = Bench()
+    bench.slicer.clock = lambda: len(bench.rung) * SLICE_S
+    for number in range(3):
+        bench.alarms.arm(f"g{number}", bench.now_ms)
+    bench.alarms._time_is_up()
+    assert len(bench.rung) < 3
+    await until(lambda: len(bench.rung) == 3)
 
 
-def test_only_the_earliest_deadline_of_a_group_rings() -> None:
-    async def scenario() -> None:
-        bench = Bench()
-        for after_ms in (3, 1, 2):
-            bench.alarms.arm("g", bench.now_ms + after_ms)
-        bench.alarms.arm("last", bench.now_ms + 4)
-        bench.now_ms += 5
-        await until(lambda: "last" in bench.rung)
-        assert bench.rung == ["g", "last"]
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+async def test_only_the_earliest_deadline_of_a_group_rings() -> None:
+    bench = Bench()
+    for after_ms in (3, 1, 2):
+        bench.alarms.arm("g", bench.now_ms + after_ms)
+    bench.alarms.arm("last", bench.now_ms + 4)
+    bench.now_ms += 5
+    await until(lambda: "last" in bench.rung)
+    assert bench.rung == ["g", "last"]
+    bench.alarms.stop()
 
 
-def test_a_callback_can_arm_the_next_alarm() -> None:
-    async def scenario() -> None:
-        bench = Bench()
+async def test_a_callback_can_arm_the_next_alarm() -> None:
+    bench = Bench()
 
-        def again(group_id: str) -> None:
-            if len(bench.rung) < 3:
-                bench.now_ms += 1
-                bench.alarms.arm(group_id, bench.now_ms)
+    def again(group_id: str) -> None:
+        if len(bench.rung) < 3:
+            bench.now_ms += 1
+            bench.alarms.arm(group_id, bench.now_ms)
 
-        bench.on_ring = again
-        bench.alarms.arm("g", bench.now_ms)
-        await until(lambda: len(bench.rung) == 3)
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+    bench.on_ring = again
+    bench.alarms.arm("g", bench.now_ms)
+    await until(lambda: len(bench.rung) == 3)
+    bench.alarms.stop()
 
 
-def test_a_group_that_fails_does_not_keep_the_others_from_ringing() -> None:
-    async def scenario() -> None:
-        bench = Bench()
-        faults: list[object] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: faults.append(context["exception"]))
+async def test_a_group_that_fails_does_not_keep_the_others_from_ringing() -> None:
+    bench = Bench()
+    faults: list[object] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: faults.append(context["exception"]))
 
-        def fail(group_id: str) -> None:
-            if group_id == "bad":
-                raise ValueError(group_id)
+    def fail(group_id: str) -> None:
+        if group_id == "bad":
+            raise ValueError(group_id)
 
-        bench.on_ring = fail
-        bench.alarms.arm("bad", bench.now_ms)
-        bench.alarms.arm("good", bench.now_ms)
-        await until(lambda: bench.rung == ["bad", "good"])
-        assert len(faults) == 1
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+    bench.on_ring = fail
+    bench.alarms.arm("bad", bench.now_ms)
+    bench.alarms.arm("good", bench.now_ms)
+    await until(lambda: bench.rung == ["bad", "good"])
+    assert len(faults) == 1
+    bench.alarms.stop()
 
 
 @pytest.mark.parametrize("ending", ["forget", "stop"])
-def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
-    async def scenario() -> None:
-        bench = Bench()
+async def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
+    bench = Bench()
+    bench.alarms.arm("g", bench.now_ms)
+    if ending == "forget":
+        bench.alarms.forget("g")
+        bench.alarms.arm("last", bench.now_ms)
+        await until(lambda: bench.rung)
+        assert bench.rung == ["last"]
+    else:
+        bench.alarms.stop()
         bench.alarms.arm("g", bench.now_ms)
-        if ending == "forget":
-            bench.alarms.forget("g")
-            bench.alarms.arm("last", bench.now_ms)
-            await until(lambda: bench.rung)
-            assert bench.rung == ["last"]
-        else:
-            bench.alarms.stop()
-            bench.alarms.arm("g", bench.now_ms)
-            await asyncio.sleep(0.02)
-            assert bench.rung == []
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+        await asyncio.sleep(0.02)
+        assert bench.rung == []
+    bench.alarms.stop()
 
 
-def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        bench = Bench()
-        for number in range(10 * LEAST_TO_CLEAR):
-            bench.alarms.arm(f"g{number}", bench.now_ms + 1_000_000 - number)
-            bench.alarms.forget(f"g{number}")
-        for number in range(10 * LEAST_TO_CLEAR):
-            bench.alarms.arm("stays", bench.now_ms + 1_000_000 - number)
-        assert len(bench.alarms._heap) <= LEAST_TO_CLEAR + 2
-        bench.now_ms += 1_000_000
-        bench.alarms._time_is_up()
-        assert bench.rung == ["stays"]
-        bench.alarms.stop()
-
-    asyncio.run(scenario())
+async def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = Bench()
+    for number in range(10 * LEAST_TO_CLEAR):
+        bench.alarms.arm(f"g{number}", bench.now_ms + 1_000_000 - number)
+        bench.alarms.forget(f"g{number}")
+    for number in range(10 * LEAST_TO_CLEAR):
+        bench.alarms.arm("stays", bench.now_ms + 1_000_000 - number)
+    assert len(bench.alarms._heap) <= LEAST_TO_CLEAR + 2
+    bench.now_ms += 1_000_000
+    bench.alarms._time_is_up()
+    assert bench.rung == ["stays"]
+    bench.alarms.stop()

@@ -19,7 +19,6 @@ from support.segment_stores import (
     append,
     append_durably,
     batch,
-    in_loop,
     read_all,
     read_batches,
     roll,
@@ -68,7 +67,6 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     return gate
 
 
-@in_loop
 async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
@@ -84,7 +82,6 @@ async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_is_refused_if_its_file_cannot_be_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -98,7 +95,6 @@ async def test_a_batch_is_refused_if_its_file_cannot_be_created(
     await store.stop()
 
 
-@in_loop
 async def test_a_partition_that_is_removed_while_its_first_file_is_created_leaves_nothing_behind(
     tmp_path: Path,
 ) -> None:
@@ -112,7 +108,6 @@ async def test_a_partition_that_is_removed_while_its_first_file_is_created_leave
     assert not list((tmp_path / "topics").iterdir())
 
 
-@in_loop
 async def test_batches_that_arrive_during_a_seal_go_to_the_next_segment_in_order(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
@@ -128,7 +123,6 @@ async def test_batches_that_arrive_during_a_seal_go_to_the_next_segment_in_order
     await store.stop()
 
 
-@in_loop
 async def test_unpacking_only_delays_later_batches_from_the_same_sender(tmp_path: Path, gate: threading.Event) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=GZIP)
@@ -144,7 +138,6 @@ async def test_unpacking_only_delays_later_batches_from_the_same_sender(tmp_path
     await store.stop()
 
 
-@in_loop
 async def test_a_timestamp_error_identifies_the_offending_records(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, timestamp_before_max_ms=1000))
@@ -156,7 +149,6 @@ async def test_a_timestamp_error_identifies_the_offending_records(tmp_path: Path
 
 
 @pytest.mark.parametrize("defect", [ZeroDivisionError, MemoryError])
-@in_loop
 async def test_an_unexpected_exception_does_not_stop_the_queue(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, defect: type[Exception]
 ) -> None:
@@ -190,7 +182,6 @@ async def test_an_unexpected_exception_does_not_stop_the_queue(
         ("MAX_WAITING_BATCHES", 2),
     ],
 )
-@in_loop
 async def test_past_a_limit_producers_are_told_to_retry(
     tmp_path: Path, limit: str, value: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,7 +202,6 @@ async def test_past_a_limit_producers_are_told_to_retry(
     await store.stop()
 
 
-@in_loop
 async def test_while_no_segment_can_be_opened_every_batch_gets_the_same_error(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition, other = a_partition(store, image, PLAIN), a_partition(store, config=PLAIN, index=1)
@@ -234,7 +224,6 @@ async def test_while_no_segment_can_be_opened_every_batch_gets_the_same_error(tm
     await store.stop()
 
 
-@in_loop
 async def test_a_withdrawn_batch_and_its_successors_are_not_written(tmp_path: Path) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
@@ -254,7 +243,6 @@ async def test_a_withdrawn_batch_and_its_successors_are_not_written(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_waiting_batches_are_handed_over_in_order(tmp_path: Path, gate: threading.Event) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
@@ -275,7 +263,6 @@ async def test_waiting_batches_are_handed_over_in_order(tmp_path: Path, gate: th
     await store.stop()
 
 
-@in_loop
 async def test_deleting_a_topic_fails_its_waiting_batches(tmp_path: Path, gate: threading.Event) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=PLAIN)
@@ -291,7 +278,6 @@ async def test_deleting_a_topic_fails_its_waiting_batches(tmp_path: Path, gate: 
     await store.stop()
 
 
-@in_loop
 async def test_draining_the_queue_yields_to_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
@@ -310,7 +296,6 @@ async def test_draining_the_queue_yields_to_the_event_loop(tmp_path: Path, monke
     await store.stop()
 
 
-@in_loop
 async def test_a_stop_appends_what_it_can_and_refuses_the_rest(tmp_path: Path, gate: threading.Event) -> None:
     disk = CrashDisk(tmp_path)
     store, image = a_store(tmp_path, disk), Image()
@@ -331,7 +316,6 @@ async def test_a_stop_appends_what_it_can_and_refuses_the_rest(tmp_path: Path, g
     await store.stop()
 
 
-@in_loop
 async def test_an_unpacked_batch_does_not_wait_for_the_next_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -356,7 +340,6 @@ async def test_an_unpacked_batch_does_not_wait_for_the_next_one(
         pytest.param(replace(LARGE, codec=Codec.NONE), Codec.LZ4, id="large once unpacked"),
     ],
 )
-@in_loop
 async def test_the_event_loop_never_checksums_a_large_batch(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, config: LogConfig, codec: Codec
 ) -> None:
@@ -381,7 +364,6 @@ async def test_the_event_loop_never_checksums_a_large_batch(
 
 
 @pytest.mark.parametrize(("config", "error"), [(LARGE, CorruptMessage), (PLAIN, MessageTooLarge)])
-@in_loop
 async def test_a_large_corrupt_batch_is_refused(tmp_path: Path, config: LogConfig, error: type[KafkaError]) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=config)
@@ -392,7 +374,6 @@ async def test_a_large_corrupt_batch_is_refused(tmp_path: Path, config: LogConfi
     await store.stop()
 
 
-@in_loop
 async def test_a_large_batch_keeps_its_place_while_it_is_checked(tmp_path: Path) -> None:
     """A producer's next batch may come on another connection."""
     store = a_store(tmp_path)
@@ -402,7 +383,6 @@ async def test_a_large_batch_keeps_its_place_while_it_is_checked(tmp_path: Path)
     await store.stop()
 
 
-@in_loop
 async def test_a_large_batch_can_be_handed_over_while_it_is_checked(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LARGE)
@@ -431,7 +411,6 @@ async def set_aside(store: SegmentStore, batches: int) -> None:
 
 
 @pytest.mark.parametrize("situation", ["no file yet", "nothing queued", "slow disk", "unpacking"])
-@in_loop
 async def test_a_batch_waits_for_the_earlier_ones_that_the_previous_leader_hands_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, situation: str
 ) -> None:
@@ -453,7 +432,6 @@ async def test_a_batch_waits_for_the_earlier_ones_that_the_previous_leader_hands
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_is_refused_if_the_earlier_ones_do_not_arrive(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = taken_over(store)
@@ -462,7 +440,6 @@ async def test_a_batch_is_refused_if_the_earlier_ones_do_not_arrive(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_batches_that_wait_for_earlier_ones_count_towards_the_limits_and_are_handed_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -480,7 +457,6 @@ async def test_batches_that_wait_for_earlier_ones_count_towards_the_limits_and_a
     await store.stop()
 
 
-@in_loop
 async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(tmp_path: Path) -> None:
     """An append from a callback schedules the queue again, and that turn comes after the queue is gone."""
     store, image = a_store(tmp_path), Image()
@@ -505,7 +481,6 @@ async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(tmp_path: P
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_whose_header_overstates_its_time_keeps_its_place(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -516,7 +491,6 @@ async def test_a_batch_whose_header_overstates_its_time_keeps_its_place(tmp_path
     assert offsets == [0, 1]
 
 
-@in_loop
 async def test_a_written_batch_is_not_called_unwritten_if_its_partition_is_set_aside(tmp_path: Path) -> None:
     """The batch comes back with the partition's folder."""
     store = a_store(tmp_path)

@@ -11,7 +11,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.producer_model import LARGE_BYTES, ProducerModel
 from support.seeds import seeds
-from support.segment_stores import NOW_MS, TOPIC_ID, Image, a_partition, a_store, in_loop
+from support.segment_stores import NOW_MS, TOPIC_ID, Image, a_partition, a_store
 from support.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.records.compression import Codec
@@ -135,7 +135,6 @@ class _History:
 
 
 @pytest.mark.parametrize("seed", seeds(50, 3000, 687, 1220, 1855))
-@in_loop
 async def test_appends_keep_their_promises(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(append_queue, "MAX_INLINE_BYTES", LARGE_BYTES)
     monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES_PER_PARTITION", 8)

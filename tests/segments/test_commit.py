@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.segment_stores import TOPIC_ID, batch, in_loop
+from support.segment_stores import TOPIC_ID, batch
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.time_slicer import TimeSlicer
@@ -57,7 +57,6 @@ class Bench:
                 await self._reported.wait()
 
 
-@in_loop
 async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path: Path) -> None:
     threads = threading.active_count()
     bench = Bench(tmp_path)
@@ -75,7 +74,6 @@ async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path:
     bench.pool.close()
 
 
-@in_loop
 async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     log = bench.log("a")
@@ -94,7 +92,6 @@ async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_pa
     bench.pool.close()
 
 
-@in_loop
 async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     dirty = [bench.log(f"dirty {number}") for number in range(5)]
@@ -113,7 +110,6 @@ async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
     bench.pool.close()
 
 
-@in_loop
 async def test_a_log_whose_sync_failed_is_never_synced_again(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     broken, whole = bench.log("broken"), bench.log("whole")
@@ -132,7 +128,6 @@ async def test_a_log_whose_sync_failed_is_never_synced_again(tmp_path: Path) -> 
     bench.pool.close()
 
 
-@in_loop
 async def test_a_folder_that_cannot_be_synced_fails_the_sync(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     log = bench.log("a")
@@ -145,7 +140,6 @@ async def test_a_folder_that_cannot_be_synced_fails_the_sync(tmp_path: Path) -> 
     bench.pool.close()
 
 
-@in_loop
 async def test_files_that_had_to_be_closed_are_synced_by_their_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -162,7 +156,6 @@ async def test_files_that_had_to_be_closed_are_synced_by_their_path(
     bench.pool.close()
 
 
-@in_loop
 async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     log = bench.log("a")
@@ -180,7 +173,6 @@ async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: 
     await bench.commit.stop()
 
 
-@in_loop
 async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -200,7 +192,6 @@ async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
     bench.pool.close()
 
 
-@in_loop
 async def test_a_forgotten_log_is_not_synced(tmp_path: Path) -> None:
     bench = Bench(tmp_path, interval_ms=1)
     log = bench.log("a")

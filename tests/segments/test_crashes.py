@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.seeds import seeds
-from support.segment_stores import Image, StillClock, a_partition, a_store, append, batch, in_loop, read_batches, roll
+from support.segment_stores import Image, StillClock, a_partition, a_store, append, batch, read_batches, roll
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer
@@ -201,7 +201,6 @@ class _History:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@in_loop
 async def test_a_crash_loses_nothing_acknowledged(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)

@@ -16,7 +16,6 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
-    in_loop,
     read_all,
     roll,
     values,
@@ -34,7 +33,6 @@ NEVER = LogConfig(durability=Durability.NEVER)
 
 
 @pytest.mark.parametrize("room", [0, 1, 60, 61, 70])
-@in_loop
 async def test_a_full_disk_refuses_appends_and_resumes_by_itself(tmp_path: Path, room: int) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -59,7 +57,6 @@ async def test_a_full_disk_refuses_appends_and_resumes_by_itself(tmp_path: Path,
     await store.stop()
 
 
-@in_loop
 async def test_a_disk_counts_as_writable_as_soon_as_it_has_space_again(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -74,7 +71,6 @@ async def test_a_disk_counts_as_writable_as_soon_as_it_has_space_again(tmp_path:
 
 
 @pytest.mark.parametrize("call", ["mkdir", "open", "pwrite"])
-@in_loop
 async def test_a_failed_first_append_can_be_retried(tmp_path: Path, call: str) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -92,7 +88,6 @@ async def test_a_failed_first_append_can_be_retried(tmp_path: Path, call: str) -
     await store.stop()
 
 
-@in_loop
 async def test_a_refused_batch_does_not_reappear_after_a_kill(tmp_path: Path) -> None:
     """The write fails although all its bytes reached the file. The producer was told that nothing was written."""
     disk = CrashDisk(tmp_path)
@@ -111,7 +106,6 @@ async def test_a_refused_batch_does_not_reappear_after_a_kill(tmp_path: Path) ->
     await store.stop()
 
 
-@in_loop
 async def test_appends_are_refused_until_a_partial_write_can_be_truncated(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -128,7 +122,6 @@ async def test_appends_are_refused_until_a_partial_write_can_be_truncated(tmp_pa
     await store.stop()
 
 
-@in_loop
 async def test_read_errors_are_reported_and_do_not_persist(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -158,7 +151,6 @@ async def break_a_sync(disk: CrashDisk, partition: Partition) -> list[tuple[Part
     return told
 
 
-@in_loop
 async def test_a_failed_sync_ends_the_segment_where_the_last_one_succeeded(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -187,7 +179,6 @@ async def test_a_failed_sync_ends_the_segment_where_the_last_one_succeeded(tmp_p
     await store.stop()
 
 
-@in_loop
 async def test_acknowledged_records_survive_a_failed_sync_and_a_crash(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -201,7 +192,6 @@ async def test_acknowledged_records_survive_a_failed_sync_and_a_crash(tmp_path: 
     await store.stop()
 
 
-@in_loop
 async def test_a_stop_after_a_failed_sync_does_not_count_as_clean(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -214,7 +204,6 @@ async def test_a_stop_after_a_failed_sync_does_not_count_as_clean(tmp_path: Path
     await store.stop()
 
 
-@in_loop
 async def test_with_fsync_interval_a_failed_sync_rolls_back_visible_records(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
@@ -230,7 +219,6 @@ async def test_with_fsync_interval_a_failed_sync_rolls_back_visible_records(tmp_
     await store.stop()
 
 
-@in_loop
 async def test_a_sync_that_fails_during_a_seal_seals_the_last_synced_end(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -247,7 +235,6 @@ async def test_a_sync_that_fails_during_a_seal_seals_the_last_synced_end(tmp_pat
 @pytest.mark.parametrize(
     ("call", "path"), [("pwrite", ".index"), ("pwrite", ".producers"), ("replace", ""), ("open", ".index")]
 )
-@in_loop
 async def test_a_segment_is_sealed_even_if_its_auxiliary_files_cannot_be_written(
     tmp_path: Path, call: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,7 +258,6 @@ async def test_a_segment_is_sealed_even_if_its_auxiliary_files_cannot_be_written
     await store.stop()
 
 
-@in_loop
 async def test_repeated_write_failures_are_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -286,7 +272,6 @@ async def test_repeated_write_failures_are_logged_once(tmp_path: Path, caplog: p
     await store.stop()
 
 
-@in_loop
 async def test_an_older_sync_never_moves_the_synced_end_back(tmp_path: Path) -> None:
     """The topic's `flush.messages` becomes 1 on a node with fsync=interval, while the disk is busy."""
     disk = CrashDisk(tmp_path)
@@ -311,7 +296,6 @@ async def test_an_older_sync_never_moves_the_synced_end_back(tmp_path: Path) -> 
     assert found == [b"a", b"b"]
 
 
-@in_loop
 async def test_a_failed_sync_and_a_failed_open_do_not_duplicate_a_synced_batch(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -328,7 +312,6 @@ async def test_a_failed_sync_and_a_failed_open_do_not_duplicate_a_synced_batch(t
     assert found == [b"a"]
 
 
-@in_loop
 async def test_a_sync_that_fails_after_the_seal_does_not_move_the_sealed_end(tmp_path: Path) -> None:
     """With flush.ms, the seal doesn't wait for a sync that is under way."""
     disk = CrashDisk(tmp_path)

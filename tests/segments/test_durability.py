@@ -14,7 +14,6 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
-    in_loop,
     read_all,
     roll,
     values,
@@ -33,7 +32,6 @@ async def a_few_turns() -> None:
         await asyncio.sleep(0.001)
 
 
-@in_loop
 async def test_nothing_is_acknowledged_or_visible_while_a_sync_is_blocked(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -57,7 +55,6 @@ async def test_nothing_is_acknowledged_or_visible_while_a_sync_is_blocked(tmp_pa
     await store.stop()
 
 
-@in_loop
 async def test_names_of_new_files_are_synced_before_the_first_acknowledgement(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -74,7 +71,6 @@ async def test_names_of_new_files_are_synced_before_the_first_acknowledgement(tm
     await store.stop()
 
 
-@in_loop
 async def test_one_sync_covers_all_pending_appends(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -91,7 +87,6 @@ async def test_one_sync_covers_all_pending_appends(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_an_append_during_a_sync_waits_for_the_next(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -110,7 +105,6 @@ async def test_an_append_during_a_sync_waits_for_the_next(tmp_path: Path) -> Non
     await store.stop()
 
 
-@in_loop
 async def test_without_a_sync_per_batch_appends_are_acknowledged_and_visible_at_once(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -124,7 +118,6 @@ async def test_without_a_sync_per_batch_appends_are_acknowledged_and_visible_at_
     await store.stop()
 
 
-@in_loop
 async def test_fsync_interval_syncs_files_periodically(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=5)
@@ -138,7 +131,6 @@ async def test_fsync_interval_syncs_files_periodically(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_with_fsync_never_only_a_stop_syncs(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
@@ -150,7 +142,6 @@ async def test_with_fsync_never_only_a_stop_syncs(tmp_path: Path) -> None:
     assert store.counters.syncs == 1
 
 
-@in_loop
 async def test_flush_messages_of_one_means_a_sync_per_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, flush_messages=1))
@@ -161,7 +152,6 @@ async def test_flush_messages_of_one_means_a_sync_per_batch(tmp_path: Path) -> N
     await store.stop()
 
 
-@in_loop
 async def test_flush_messages_syncs_with_the_append_that_reaches_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, flush_messages=3))
@@ -173,7 +163,6 @@ async def test_flush_messages_syncs_with_the_append_that_reaches_it(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_flush_ms_triggers_a_sync_after_its_delay(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(durability=Durability.NEVER, flush_ms=5))
@@ -184,7 +173,6 @@ async def test_flush_ms_triggers_a_sync_after_its_delay(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_segment_is_sealed_only_when_it_is_synced(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -199,7 +187,6 @@ async def test_a_segment_is_sealed_only_when_it_is_synced(tmp_path: Path) -> Non
     await store.stop()
 
 
-@in_loop
 async def test_the_fsync_mode_can_be_changed_while_the_partition_is_in_use(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -216,7 +203,6 @@ async def test_the_fsync_mode_can_be_changed_while_the_partition_is_in_use(tmp_p
     await store.stop()
 
 
-@in_loop
 async def test_other_partitions_are_read_while_one_is_stuck_in_a_sync(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -233,7 +219,6 @@ async def test_other_partitions_are_read_while_one_is_stuck_in_a_sync(tmp_path: 
 
 
 @pytest.mark.parametrize("seed", range(4))
-@in_loop
 async def test_a_stop_syncs_sealed_segments_even_with_fsync_never(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)

@@ -12,14 +12,12 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
-    in_loop,
     read_all,
     values,
 )
 
 
 @pytest.mark.parametrize("seed", range(20))
-@in_loop
 async def test_data_recovered_after_a_failed_sync_survives_a_power_loss(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, in_loop, roll
+from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
 
 from walrusmq.segments.held_segments import HeldSegment
 
@@ -12,7 +12,6 @@ LENGTH_AT = 8
 """The position of the length field in a batch header."""
 
 
-@in_loop
 async def test_a_batch_with_a_damaged_header_is_sent_unchanged(tmp_path: Path) -> None:
     image = Image()
     store = a_store(tmp_path)

@@ -5,13 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.segment_stores import StillClock, a_partition, a_store, append, in_loop, read_all, values
+from support.segment_stores import StillClock, a_partition, a_store, append, read_all, values
 
 from walrusmq.protocol.errors import NotLeaderOrFollower, OffsetOutOfRange
 from walrusmq.protocol.records.batch import Producer
 
 
-@in_loop
 async def test_an_append_needs_an_unexpired_lease(tmp_path: Path) -> None:
     clock = StillClock()
     store = a_store(tmp_path, clock=clock)
@@ -30,7 +29,6 @@ async def test_an_append_needs_an_unexpired_lease(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_without_a_lease_no_offset_is_reported_as_out_of_range(tmp_path: Path) -> None:
     """Another node may have appended it. The consumer would reset its offset and read everything again."""
     clock = StillClock()
@@ -47,7 +45,6 @@ async def test_without_a_lease_no_offset_is_reported_as_out_of_range(tmp_path: P
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_after_a_refused_one_is_not_treated_as_a_gap(tmp_path: Path) -> None:
     clock = StillClock()
     store = a_store(tmp_path, clock=clock)

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, batch, in_loop, roll
+from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, batch, roll
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.records.compression import Codec
@@ -32,7 +32,6 @@ def changed(raw: bytearray, at: int, value: bytes) -> memoryview:
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.ZSTD])
-@in_loop
 async def test_a_batch_that_cannot_be_unpacked_is_matched_by_its_header(tmp_path: Path, codec: Codec) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -49,7 +48,6 @@ async def test_a_batch_that_cannot_be_unpacked_is_matched_by_its_header(tmp_path
     await store.stop()
 
 
-@in_loop
 async def test_a_lookup_skips_a_batch_whose_header_overstates_its_timestamp(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -66,7 +64,6 @@ async def test_a_lookup_skips_a_batch_whose_header_overstates_its_timestamp(tmp_
     await store.stop()
 
 
-@in_loop
 async def test_overstated_timestamps_cause_bounded_work_in_lookups_and_rollovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,7 +87,6 @@ async def test_overstated_timestamps_cause_bounded_work_in_lookups_and_rollovers
     await store.stop()
 
 
-@in_loop
 async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, None, NEVER)
@@ -112,7 +108,6 @@ async def held_searches(store: SegmentStore) -> AsyncIterator[None]:
     assert await holding
 
 
-@in_loop
 async def test_a_slow_search_blocks_nothing_and_keeps_its_file_open(tmp_path: Path) -> None:
     store = a_store(tmp_path, max_open_files=1)
     image = Image()
@@ -129,7 +124,6 @@ async def test_a_slow_search_blocks_nothing_and_keeps_its_file_open(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_a_segment_sealed_during_a_search_is_searched_too(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -146,7 +140,6 @@ async def test_a_segment_sealed_during_a_search_is_searched_too(tmp_path: Path) 
     await store.stop()
 
 
-@in_loop
 async def test_a_huge_batch_is_searched_without_creating_record_objects(tmp_path: Path) -> None:
     """Objects would take many times as much memory as the encoded records."""
     store = a_store(tmp_path)

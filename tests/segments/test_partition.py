@@ -14,7 +14,6 @@ from support.segment_stores import (
     append,
     append_durably,
     batch,
-    in_loop,
     read_all,
     read_batches,
     roll,
@@ -41,7 +40,6 @@ NEVER = LogConfig(durability=Durability.NEVER)
 HOUR_MS = 3_600_000
 
 
-@in_loop
 async def test_appends_get_dense_offsets(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -53,7 +51,6 @@ async def test_appends_get_dense_offsets(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_offset_and_epoch_are_patched_into_the_incoming_batch(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -68,7 +65,6 @@ async def test_offset_and_epoch_are_patched_into_the_incoming_batch(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_that_fails_its_check_changes_nothing(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -82,7 +78,6 @@ async def test_a_batch_that_fails_its_check_changes_nothing(tmp_path: Path) -> N
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_above_the_limit_is_refused(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     raw = batch("x" * 100)
@@ -95,7 +90,6 @@ async def test_a_batch_above_the_limit_is_refused(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_timestamps_too_far_from_the_clock_are_refused(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -113,7 +107,6 @@ async def test_timestamps_too_far_from_the_clock_are_refused(tmp_path: Path) -> 
     await store.stop()
 
 
-@in_loop
 async def test_with_log_append_time_batches_get_the_brokers_clock(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     config = LogConfig(durability=Durability.NEVER, timestamp_type=TimestampType.LOG_APPEND_TIME)
@@ -126,7 +119,6 @@ async def test_with_log_append_time_batches_get_the_brokers_clock(tmp_path: Path
     await store.stop()
 
 
-@in_loop
 async def test_with_create_time_a_producer_cannot_set_the_log_append_time_flag(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -137,7 +129,6 @@ async def test_with_create_time_a_producer_cannot_set_the_log_append_time_flag(t
     await store.stop()
 
 
-@in_loop
 async def test_a_duplicate_is_answered_with_its_original_offset(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -155,7 +146,6 @@ async def test_a_duplicate_is_answered_with_its_original_offset(tmp_path: Path) 
     await store.stop()
 
 
-@in_loop
 async def test_producers_are_remembered_across_rollovers_and_restarts(tmp_path: Path) -> None:
     image = Image()
     store = a_store(tmp_path)
@@ -173,7 +163,6 @@ async def test_producers_are_remembered_across_rollovers_and_restarts(tmp_path: 
     await store.stop()
 
 
-@in_loop
 async def test_a_stopped_segment_rejects_appends(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -193,7 +182,6 @@ async def test_a_stopped_segment_rejects_appends(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_sealed_segment_has_exact_facts(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -215,7 +203,6 @@ async def test_a_sealed_segment_has_exact_facts(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_sealing_twice_gives_the_same_facts(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -225,7 +212,6 @@ async def test_sealing_twice_gives_the_same_facts(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_rollover_is_due_at_the_threshold_and_urgent_at_twice_the_threshold(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     size = len(batch("x"))
@@ -243,7 +229,6 @@ async def test_a_rollover_is_due_at_the_threshold_and_urgent_at_twice_the_thresh
     await store.stop()
 
 
-@in_loop
 async def test_age_counts_from_the_first_entry(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=LogConfig(segment_ms=1000, durability=Durability.NEVER))
@@ -260,7 +245,6 @@ async def test_age_counts_from_the_first_entry(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -277,7 +261,6 @@ async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> Non
     await store.stop()
 
 
-@in_loop
 async def test_removing_a_partition_notifies_all_waiters(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)

@@ -17,7 +17,6 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
-    in_loop,
     read_all,
     read_batches,
     read_bytes,
@@ -67,7 +66,6 @@ def test_a_read_returns_whole_batches_starting_with_the_one_that_holds_the_offse
 ) -> None:
     some_bytes = data.draw(st.integers(0, 60_000))
 
-    @in_loop
     async def check() -> None:
         store = a_store(tmp_path_factory.mktemp("reads"))
         image = Image()
@@ -99,7 +97,6 @@ def test_a_read_returns_whole_batches_starting_with_the_one_that_holds_the_offse
 def test_a_consumer_gets_every_record_once_and_in_order(
     tmp_path_factory: pytest.TempPathFactory, shape: list[object], max_bytes: int
 ) -> None:
-    @in_loop
     async def check() -> None:
         folder = tmp_path_factory.mktemp("reads")
         image = Image()
@@ -117,7 +114,6 @@ def test_a_consumer_gets_every_record_once_and_in_order(
     check()
 
 
-@in_loop
 async def test_consumers_see_nothing_at_or_above_the_high_watermark(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -136,7 +132,6 @@ async def test_consumers_see_nothing_at_or_above_the_high_watermark(tmp_path: Pa
     await store.stop()
 
 
-@in_loop
 async def test_an_empty_partition_has_nothing_at_zero(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -148,7 +143,6 @@ async def test_an_empty_partition_has_nothing_at_zero(tmp_path: Path) -> None:
     assert not list((tmp_path / "topics").iterdir()), "it cost no file"
 
 
-@in_loop
 async def test_below_the_log_start_nothing_is_served(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -172,7 +166,6 @@ async def test_below_the_log_start_nothing_is_served(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_watcher_is_notified_when_the_high_watermark_moves(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     marks = []
@@ -190,7 +183,6 @@ async def test_a_watcher_is_notified_when_the_high_watermark_moves(tmp_path: Pat
     await store.stop()
 
 
-@in_loop
 async def test_a_region_can_be_sent_after_its_topic_was_deleted(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -217,7 +209,6 @@ class CountingReads(OsFiles):
         return OsFiles.pread(fd, size, position)
 
 
-@in_loop
 async def test_reading_at_the_tail_needs_no_header_reads(tmp_path: Path) -> None:
     files = CountingReads()
     store = a_store(tmp_path, files)
@@ -233,7 +224,6 @@ async def test_reading_at_the_tail_needs_no_header_reads(tmp_path: Path) -> None
     await store.stop()
 
 
-@in_loop
 async def test_any_offset_in_a_long_chain_is_found_with_one_read(tmp_path: Path) -> None:
     files = CountingReads()
     store = a_store(tmp_path, files)
@@ -254,7 +244,6 @@ async def test_any_offset_in_a_long_chain_is_found_with_one_read(tmp_path: Path)
     await store.stop()
 
 
-@in_loop
 async def test_a_timestamp_lookup_finds_the_first_record_at_or_after_it(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -276,7 +265,6 @@ async def test_a_timestamp_lookup_finds_the_first_record_at_or_after_it(tmp_path
     await store.stop()
 
 
-@in_loop
 async def test_a_time_above_the_high_watermark_is_not_found(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -290,7 +278,6 @@ async def test_a_time_above_the_high_watermark_is_not_found(tmp_path: Path) -> N
     await store.stop()
 
 
-@in_loop
 async def test_epochs_end_where_the_next_began(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()

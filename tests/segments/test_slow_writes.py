@@ -23,7 +23,6 @@ from support.segment_stores import (
     append,
     append_durably,
     batch,
-    in_loop,
     read_all,
     roll,
     values,
@@ -52,7 +51,6 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-@in_loop
 async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -77,7 +75,6 @@ async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     await store.stop()
 
 
-@in_loop
 async def test_a_stuck_write_neither_blocks_the_loop_nor_reorders_later_batches(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -96,7 +93,6 @@ async def test_a_stuck_write_neither_blocks_the_loop_nor_reorders_later_batches(
     await store.stop()
 
 
-@in_loop
 async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -119,7 +115,6 @@ async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Pat
     await store.stop()
 
 
-@in_loop
 async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_segment(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -144,7 +139,6 @@ async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_
     await store.stop()
 
 
-@in_loop
 async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_path: Path) -> None:
     """Its bytes are in the file until the seal cuts them off, so a crash could bring it back."""
     disk = CrashDisk(tmp_path)
@@ -170,7 +164,6 @@ async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_p
     await store.stop()
 
 
-@in_loop
 async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -199,7 +192,6 @@ def refuse_old_timestamps(partition: Partition) -> None:
 
 
 @pytest.mark.parametrize("change", [lose_the_lease, lower_the_size_limit, refuse_old_timestamps])
-@in_loop
 async def test_a_batch_is_never_refused_after_it_was_written(
     tmp_path: Path, change: Callable[[Partition], None]
 ) -> None:
@@ -223,7 +215,6 @@ async def test_a_batch_is_never_refused_after_it_was_written(
     assert [isinstance(outcome, KafkaError) for outcome in outcomes] == [False, True]
 
 
-@in_loop
 async def test_a_stamped_batch_is_indexed_by_the_time_that_is_on_disk(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -241,7 +232,6 @@ async def test_a_stamped_batch_is_indexed_by_the_time_that_is_on_disk(tmp_path: 
     await store.stop()
 
 
-@in_loop
 async def test_a_written_batch_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)

@@ -22,7 +22,6 @@ from support.segment_stores import (
     acknowledged,
     append,
     append_durably,
-    in_loop,
     read_all,
     roll,
     values,
@@ -58,7 +57,6 @@ class QuickFiles(WatchedFiles):
 
 
 @pytest.mark.parametrize("ending", ["stop", "kill", "power"])
-@in_loop
 async def test_records_survive_twenty_restarts(tmp_path: Path, ending: str) -> None:
     disk = CrashDisk(tmp_path, seed=3)
     image = Image()
@@ -89,7 +87,6 @@ async def test_records_survive_twenty_restarts(tmp_path: Path, ending: str) -> N
             disk.power_on()
 
 
-@in_loop
 async def test_after_a_clean_stop_a_start_reads_no_log(tmp_path: Path) -> None:
     files = QuickFiles()
     store = a_store(tmp_path, files)
@@ -109,7 +106,6 @@ async def test_after_a_clean_stop_a_start_reads_no_log(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_log_that_changed_after_a_clean_stop_is_scanned(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -126,7 +122,6 @@ async def test_a_log_that_changed_after_a_clean_stop_is_scanned(tmp_path: Path) 
     await store.stop()
 
 
-@in_loop
 async def test_a_partition_that_nobody_touched_stays_clean(tmp_path: Path) -> None:
     image = Image()
     store = a_store(tmp_path)
@@ -146,7 +141,6 @@ async def test_a_partition_that_nobody_touched_stays_clean(tmp_path: Path) -> No
     await store.stop()
 
 
-@in_loop
 async def test_a_hundred_starts_and_stops_leave_nothing_behind(tmp_path: Path) -> None:
     threads, descriptors = threading.active_count(), len(os.listdir("/dev/fd"))
     image = Image()
@@ -163,7 +157,6 @@ async def test_a_hundred_starts_and_stops_leave_nothing_behind(tmp_path: Path) -
     assert len(asyncio.all_tasks()) == 1
 
 
-@in_loop
 async def test_several_stores_can_run_in_one_process(tmp_path: Path) -> None:
     stores = []
     for number in range(4):
@@ -179,7 +172,6 @@ async def test_several_stores_can_run_in_one_process(tmp_path: Path) -> None:
         await store.stop()
 
 
-@in_loop
 async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> None:
     files = QuickFiles()
     store = a_store(tmp_path, files, max_open_files=64)
@@ -200,7 +192,6 @@ async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> N
     await store.stop()
 
 
-@in_loop
 async def test_empty_partitions_need_no_files_and_little_time(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     started = time.process_time()
@@ -212,7 +203,6 @@ async def test_empty_partitions_need_no_files_and_little_time(tmp_path: Path) ->
     assert os.listdir(tmp_path / "topics") == []
 
 
-@in_loop
 async def test_removing_a_partition_deletes_its_folder(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     for index in range(3):
@@ -224,7 +214,6 @@ async def test_removing_a_partition_deletes_its_folder(tmp_path: Path) -> None:
     assert sorted(os.listdir(tmp_path / "topics")) == [f"{TOPIC_ID.hex()}-0", f"{TOPIC_ID.hex()}-2"]
 
 
-@in_loop
 async def test_a_topic_can_be_removed_during_a_sync(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -239,7 +228,6 @@ async def test_a_topic_can_be_removed_during_a_sync(tmp_path: Path) -> None:
     assert os.listdir(tmp_path / "topics") == [f"{TOPIC_ID.hex()}-1"]
 
 
-@in_loop
 async def test_folders_of_deleted_topics_are_removed_and_unknown_ones_are_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -260,7 +248,6 @@ async def test_folders_of_deleted_topics_are_removed_and_unknown_ones_are_set_as
     assert sorted(os.listdir(tmp_path / "topics")) == [f"{TOPIC_ID.hex()}-1", "set-aside", "somebody's"]
 
 
-@in_loop
 async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_again(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
@@ -274,7 +261,6 @@ async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_a
     await store.stop()
 
 
-@in_loop
 async def test_dropping_segments_of_an_unknown_partition_does_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -284,7 +270,6 @@ async def test_dropping_segments_of_an_unknown_partition_does_nothing(
     assert not caplog.records
 
 
-@in_loop
 async def test_a_moved_segment_is_set_aside_and_a_dropped_one_is_removed(
     tmp_path: Path,
 ) -> None:
@@ -303,7 +288,6 @@ async def test_a_moved_segment_is_set_aside_and_a_dropped_one_is_removed(
     assert b"moved" in kept.read_bytes()
 
 
-@in_loop
 async def test_the_topic_name_is_stored_in_its_folder(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
@@ -311,7 +295,6 @@ async def test_the_topic_name_is_stored_in_its_folder(tmp_path: Path) -> None:
     assert (tmp_path / "topics" / f"{TOPIC_ID.hex()}-0" / "topic").read_text() == "t"
 
 
-@in_loop
 async def test_a_kill_right_after_a_start_loses_nothing(tmp_path: Path) -> None:
     """The clean marker is gone, and nothing was written since."""
     disk = CrashDisk(tmp_path)
@@ -329,7 +312,6 @@ async def test_a_kill_right_after_a_start_loses_nothing(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_a_stop_waits_for_syncs_and_acknowledges_pending_appends(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -340,7 +322,6 @@ async def test_a_stop_waits_for_syncs_and_acknowledges_pending_appends(tmp_path:
     assert answers == [None, None, None]
 
 
-@in_loop
 async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     image = Image()
@@ -357,7 +338,6 @@ async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path)
     await store.stop()
 
 
-@in_loop
 async def test_a_log_that_is_shorter_than_at_the_clean_stop_reuses_no_offset(tmp_path: Path) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
     data.mkdir()
@@ -375,7 +355,6 @@ async def test_a_log_that_is_shorter_than_at_the_clean_stop_reuses_no_offset(tmp
     await store.stop()
 
 
-@in_loop
 async def test_releasing_a_partition_keeps_only_segments_with_records(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -389,7 +368,6 @@ async def test_releasing_a_partition_keeps_only_segments_with_records(tmp_path: 
     assert {path.name for path in folder.iterdir()} == {"0000000001.log", "topic"}
 
 
-@in_loop
 async def test_a_start_removes_empty_files_from_before_the_logs_start(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await store.take_offer("t", TOPIC_ID, 0, 2, 0, encode_snapshot([]))

@@ -6,7 +6,7 @@ import itertools
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, in_loop, roll
+from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, append_durably, roll
 
 from walrusmq.segments import partition as partition_module
 from walrusmq.segments import thresholds
@@ -16,7 +16,6 @@ from walrusmq.segments.partition import SegmentStopped
 UNLIMITED = LogConfig(max_segment_entries=FOREVER, segment_bytes=FOREVER, segment_ms=FOREVER)
 
 
-@in_loop
 async def test_a_segment_stops_by_itself_before_its_index_overflows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -39,7 +38,6 @@ async def test_a_segment_stops_by_itself_before_its_index_overflows(
     await store.stop()
 
 
-@in_loop
 async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=UNLIMITED)
@@ -54,7 +52,6 @@ async def test_new_settings_apply_to_the_open_segment(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_checkpoints_are_written_at_byte_intervals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 3000)
     store = a_store(tmp_path)

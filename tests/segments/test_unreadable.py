@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, batch, in_loop, read_bytes, roll
+from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, batch, read_bytes, roll
 from support.waiting import until
 
 from walrusmq.protocol.records.compression import Codec
@@ -39,7 +39,6 @@ async def look(partition: Partition, offset: int) -> None:
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])
-@in_loop
 async def test_reads_skip_unreadable_records(tmp_path: Path, codec: Codec) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -58,7 +57,6 @@ async def test_reads_skip_unreadable_records(tmp_path: Path, codec: Codec) -> No
     await store.stop()
 
 
-@in_loop
 async def test_many_unreadable_batches_in_a_row_are_found_in_one_pass(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -72,7 +70,6 @@ async def test_many_unreadable_batches_in_a_row_are_found_in_one_pass(tmp_path: 
     await store.stop()
 
 
-@in_loop
 async def test_odd_but_readable_batches_are_not_skipped(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
@@ -84,7 +81,6 @@ async def test_odd_but_readable_batches_are_not_skipped(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_offsets_reused_after_a_failed_sync_are_no_longer_skipped(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store, image = a_store(tmp_path, disk), Image()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 from support.lossy_disk import LossyDisk
@@ -54,13 +54,6 @@ async def started(files: Files, folder: str = FOLDER, **settings: Any) -> tuple[
     log = make_log(journal, files, folder, **settings)
     await log.start()
     return log, journal
-
-
-def run(scenario: Awaitable[None]) -> None:
-    async def bounded() -> None:
-        await asyncio.wait_for(scenario, PATIENCE_S)
-
-    asyncio.run(bounded())
 
 
 def fail(disk: LossyDisk, call: str) -> None:

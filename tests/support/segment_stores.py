@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import os
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -20,16 +19,6 @@ from walrusmq.segments.store import SegmentStore
 
 NOW_MS = 1_700_000_000_000
 TOPIC_ID = bytes(range(16))
-
-
-def in_loop(test: Callable[..., Coroutine[None, None, None]]) -> Callable[..., None]:
-    """Run a test's coroutine in an event loop of its own."""
-
-    @functools.wraps(test)
-    def run(*args: object, **named: object) -> None:
-        asyncio.run(test(*args, **named))
-
-    return run
 
 
 class StillClock:

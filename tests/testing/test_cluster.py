@@ -63,7 +63,6 @@ def test_ports_are_honoured() -> None:
         Cluster(nodes=3, ports=ports[:2])
 
 
-@pytest.mark.asyncio
 async def test_leaving_the_with_block_checks_the_planned_faults_of_every_node() -> None:
     with pytest.raises(AssertionError, match="planned faults didn't happen"):
         async with Cluster(nodes=2, assert_faults_used=True) as cluster:

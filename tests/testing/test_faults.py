@@ -117,7 +117,6 @@ def test_a_stop_closes_the_files_of_delayed_answers() -> None:
     assert open_files() == before
 
 
-@pytest.mark.asyncio
 async def test_aiokafka_recovers_from_fetch_faults(walrus: Broker) -> None:
     async with AIOKafkaProducer(bootstrap_servers=walrus.bootstrap_servers) as producer:
         await producer.send_and_wait("orders", b"hello")

@@ -109,7 +109,6 @@ def test_a_wait_that_times_out_shows_the_brokers_state(walrus: Broker) -> None:
     assert isinstance(condition.value.__cause__, LookupError)
 
 
-@pytest.mark.asyncio
 async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
     produce(walrus, "orders", (None, "1"))
     async with AIOKafkaConsumer(

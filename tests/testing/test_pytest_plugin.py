@@ -20,6 +20,12 @@ print(*sorted(set(sys.modules) - before))
 """
 
 
+def report(folder: Path) -> str:
+    """What pytest prints for the tests in a folder."""
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:xdist"]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=LIMIT_S, check=False).stdout
+
+
 def test_the_plugin_imports_nothing_but_itself() -> None:
     done = subprocess.run(
         [sys.executable, "-c", NEWLY_IMPORTED], capture_output=True, text=True, timeout=LIMIT_S, check=True
@@ -54,19 +60,19 @@ def test_each_test_has_a_broker_of_its_own(walrus: Broker, number: int) -> None:
     assert [record.value for record in walrus.records("numbers")] == [str(number).encode()]
 
 
-@pytest.mark.asyncio
-async def test_the_fixture_works_with_pytest_asyncio(walrus: Broker) -> None:
-    assert walrus.records("anything") == []
-
-
-@pytest.mark.anyio
-async def test_the_fixture_works_with_anyio(walrus: Broker, anyio_backend_name: str) -> None:
-    assert walrus.records("anything") == []
-
-
-@pytest.fixture
-def anyio_backend() -> str:
-    return "asyncio"
+@pytest.mark.parametrize("plugin", ["asyncio", "anyio"])
+def test_the_fixture_works_in_an_async_test(tmp_path: Path, plugin: str) -> None:
+    """In a project of its own: here, pytest-asyncio would run anyio's test too."""
+    (tmp_path / "test_async.py").write_text(
+        "import pytest\n"
+        "@pytest.fixture\n"
+        "def anyio_backend():\n"
+        "    return 'asyncio'\n"
+        f"@pytest.mark.{plugin}\n"
+        "async def test_it(walrus):\n"
+        "    assert walrus.records('anything') == []\n"
+    )
+    assert "1 passed" in report(tmp_path)
 
 
 def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
@@ -78,7 +84,6 @@ def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
         "    walrus.kill()\n"
         "    assert walrus.records('orders')\n"
     )
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "-p", "no:xdist"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert "topics and records: order (1); groups: none" in done.stdout
-    assert ">: this broker was killed" in done.stdout
+    said = report(tmp_path)
+    assert "topics and records: order (1); groups: none" in said
+    assert ">: this broker was killed" in said

@@ -11,7 +11,6 @@ from walrusmq import Producer
 from walrusmq.testing import Broker, Cluster
 
 
-@pytest.mark.asyncio
 async def test_awaited_waits_let_the_tests_own_tasks_run(walrus: Broker) -> None:
     async with Producer(walrus.bootstrap_servers) as producer:
         producer.send_nowait("orders", b"1")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
-from typing import Any
 
 import pytest
 
@@ -14,10 +12,6 @@ from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, Applied
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 from walrusmq.runtime.tasks import Tasks
-
-
-def run(scenario: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(scenario)
 
 
 class Others:
@@ -46,119 +40,96 @@ async def turns() -> None:
         await asyncio.sleep(0)
 
 
-def test_an_entry_is_awaited_on_every_node() -> None:
-    async def scenario() -> None:
-        others = Others()
-        wait = others.waiting(7, 2, 3)
-        await turns()
-        assert others.asked == [(2, 7), (3, 7)]
-        others.is_at(7)
-        await turns()
-        assert not wait.done()
-        others.is_at(9)
-        await asyncio.wait_for(wait, 1)
-        await asyncio.wait_for(others.waiting(9, 3), 1)
-        assert len(others.asked) == 2, "a known index needs no request"
-
-    run(scenario())
+async def test_an_entry_is_awaited_on_every_node() -> None:
+    others = Others()
+    wait = others.waiting(7, 2, 3)
+    await turns()
+    assert others.asked == [(2, 7), (3, 7)]
+    others.is_at(7)
+    await turns()
+    assert not wait.done()
+    others.is_at(9)
+    await asyncio.wait_for(wait, 1)
+    await asyncio.wait_for(others.waiting(9, 3), 1)
+    assert len(others.asked) == 2, "a known index needs no request"
 
 
-def test_waiters_share_one_request_per_node() -> None:
-    async def scenario() -> None:
-        others = Others()
-        first = others.waiting(1, 2)
-        await turns()
-        later = [others.waiting(index, 2) for index in range(2, 100)]
-        await turns()
-        assert others.asked == [(2, 1)]
-        others.is_at(1)
-        await turns()
-        assert first.done()
-        assert others.asked == [(2, 1), (2, 99)]
-        others.is_at(99)
-        await asyncio.wait_for(asyncio.gather(*later), 1)
-
-    run(scenario())
+async def test_waiters_share_one_request_per_node() -> None:
+    others = Others()
+    first = others.waiting(1, 2)
+    await turns()
+    later = [others.waiting(index, 2) for index in range(2, 100)]
+    await turns()
+    assert others.asked == [(2, 1)]
+    others.is_at(1)
+    await turns()
+    assert first.done()
+    assert others.asked == [(2, 1), (2, 99)]
+    others.is_at(99)
+    await asyncio.wait_for(asyncio.gather(*later), 1)
 
 
 @pytest.mark.parametrize("error", [PeerUnreachable("gone"), ConnectionLost("gone")])
-def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: Exception) -> None:
-    async def scenario() -> None:
-        others = Others()
-        known = others.waiting(1, 2)
-        await turns()
-        others.is_at(1)
-        await asyncio.wait_for(known, 1)
-        waits = [others.waiting(5, 2), others.waiting(6, 2)]
-        await turns()
-        others.answers.pop().set_exception(error)
-        await asyncio.wait_for(asyncio.gather(*waits), 1)
-        others.waiting(1, 2)
-        await turns()
-        assert others.asked[-1] == (2, 1), "it may have restarted"
-
-    run(scenario())
+async def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: Exception) -> None:
+    others = Others()
+    known = others.waiting(1, 2)
+    await turns()
+    others.is_at(1)
+    await asyncio.wait_for(known, 1)
+    waits = [others.waiting(5, 2), others.waiting(6, 2)]
+    await turns()
+    others.answers.pop().set_exception(error)
+    await asyncio.wait_for(asyncio.gather(*waits), 1)
+    others.waiting(1, 2)
+    await turns()
+    assert others.asked[-1] == (2, 1), "it may have restarted"
 
 
-def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applied_everywhere, "PATIENCE_MS", 50)
 
-    async def scenario() -> None:
-        others = Others()
-        lagging, silent = others.waiting(5, 2), others.waiting(5, 3)
-        await turns()
-        others.is_at(4)
-        await turns()
-        assert lagging.done()
-        assert not silent.done()
-        await asyncio.wait_for(silent, 5)
-        again = others.waiting(6, 3)
-        await turns()
-        assert others.asked == [(2, 5), (3, 5)], "one request at a time"
-        await asyncio.wait_for(again, 5)
-
-    run(scenario())
+    others = Others()
+    lagging, silent = others.waiting(5, 2), others.waiting(5, 3)
+    await turns()
+    others.is_at(4)
+    await turns()
+    assert lagging.done()
+    assert not silent.done()
+    await asyncio.wait_for(silent, 5)
+    again = others.waiting(6, 3)
+    await turns()
+    assert others.asked == [(2, 5), (3, 5)], "one request at a time"
+    await asyncio.wait_for(again, 5)
 
 
-def test_others_are_answered_once_the_entry_is_applied() -> None:
-    async def scenario() -> None:
-        here = AppliedHere()
-        here.on_change(3)
-        assert (await here.answer(AwaitAppliedRequest(index=3, timeout_ms=500))).applied_index == 3
-        waits = [
-            asyncio.create_task(here.answer(AwaitAppliedRequest(index=index, timeout_ms=60_000))) for index in (6, 4)
-        ]
-        await turns()
-        here.on_change(5)
-        assert (await asyncio.wait_for(waits[1], 1)).applied_index == 5
-        assert not waits[0].done()
-        here.on_change(6)
-        assert (await asyncio.wait_for(waits[0], 1)).applied_index == 6
-
-    run(scenario())
+async def test_others_are_answered_once_the_entry_is_applied() -> None:
+    here = AppliedHere()
+    here.on_change(3)
+    assert (await here.answer(AwaitAppliedRequest(index=3, timeout_ms=500))).applied_index == 3
+    waits = [asyncio.create_task(here.answer(AwaitAppliedRequest(index=index, timeout_ms=60_000))) for index in (6, 4)]
+    await turns()
+    here.on_change(5)
+    assert (await asyncio.wait_for(waits[1], 1)).applied_index == 5
+    assert not waits[0].done()
+    here.on_change(6)
+    assert (await asyncio.wait_for(waits[0], 1)).applied_index == 6
 
 
 @pytest.mark.parametrize("timeout_ms", [20, 0, -1])
-def test_other_nodes_get_a_response_when_their_timeout_expires(timeout_ms: int) -> None:
-    async def scenario() -> None:
-        here = AppliedHere()
-        answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), 5)
-        assert answer.applied_index == 0
-        here.on_change(1)
-
-    run(scenario())
+async def test_other_nodes_get_a_response_when_their_timeout_expires(timeout_ms: int) -> None:
+    here = AppliedHere()
+    answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), 5)
+    assert answer.applied_index == 0
+    here.on_change(1)
 
 
-def test_the_number_of_waiting_requests_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_waiting_requests_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(applied_everywhere, "MAX_WAITING", 2)
 
-    async def scenario() -> None:
-        here = AppliedHere()
-        request = AwaitAppliedRequest(index=1, timeout_ms=60_000)
-        waits = [asyncio.create_task(here.answer(request)) for _ in range(3)]
-        await turns()
-        assert [wait.done() for wait in waits] == [False, False, True]
-        here.on_change(1)
-        await asyncio.gather(*waits)
-
-    run(scenario())
+    here = AppliedHere()
+    request = AwaitAppliedRequest(index=1, timeout_ms=60_000)
+    waits = [asyncio.create_task(here.answer(request)) for _ in range(3)]
+    await turns()
+    assert [wait.done() for wait in waits] == [False, False, True]
+    here.on_change(1)
+    await asyncio.gather(*waits)

@@ -64,55 +64,46 @@ async def values_of(wire: Wire, topic: str, count: int) -> list[bytes | None]:
     return values
 
 
-def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        addresses = await run_five(tmp_path)
-        member = StoppedMember(str(tmp_path / "1"))
-        loss = member.without([3, 4, 5])
-        assert (loss.kept, dict(loss.stranded)) == ({2}, {"of-1": 1, "of-3": 1, "of-4": 1, "of-5": 1})
-        member.recover(loss)
-        member.close()
-        async with (
-            running_node(tmp_path / "1", internal_listen=addresses[1]) as one,
-            running_node(tmp_path / "2", internal_listen=addresses[2]) as two,
-        ):
-            await until(lambda: two.image.is_live(2) and len(one.image.live_nodes) == 2)
-            assert voters(one) == voters(two) == {1}
-            led = {topic.name: topic.partitions[0].open.leader for topic in two.image.topics.values()}
-            last_leader = led.pop("of-1")  # each node handed over its active partitions when it stopped
-            assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
-            one.image.check()
-            async with await Wire.to({1: one, 2: two}[last_leader]) as wire:
-                assert only_partition(await wire.ask(produce("of-1", batch_of(b"later")), 9)).error_code == 0
-                assert await values_of(wire, "of-1", 3) == [b"on 1", b"on 2", b"later"]
-            with pytest.raises(RemovedFromCluster):
-                async with running_node(tmp_path / "3", internal_listen=addresses[3]):
-                    raise AssertionError("it serves")
-
-    asyncio.run(scenario())
+async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp_path: Path) -> None:
+    addresses = await run_five(tmp_path)
+    member = StoppedMember(str(tmp_path / "1"))
+    loss = member.without([3, 4, 5])
+    assert (loss.kept, dict(loss.stranded)) == ({2}, {"of-1": 1, "of-3": 1, "of-4": 1, "of-5": 1})
+    member.recover(loss)
+    member.close()
+    async with (
+        running_node(tmp_path / "1", internal_listen=addresses[1]) as one,
+        running_node(tmp_path / "2", internal_listen=addresses[2]) as two,
+    ):
+        await until(lambda: two.image.is_live(2) and len(one.image.live_nodes) == 2)
+        assert voters(one) == voters(two) == {1}
+        led = {topic.name: topic.partitions[0].open.leader for topic in two.image.topics.values()}
+        last_leader = led.pop("of-1")  # each node handed over its active partitions when it stopped
+        assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
+        one.image.check()
+        async with await Wire.to({1: one, 2: two}[last_leader]) as wire:
+            assert only_partition(await wire.ask(produce("of-1", batch_of(b"later")), 9)).error_code == 0
+            assert await values_of(wire, "of-1", 3) == [b"on 1", b"on 2", b"later"]
+        with pytest.raises(RemovedFromCluster):
+            async with running_node(tmp_path / "3", internal_listen=addresses[3]):
+                raise AssertionError("it serves")
 
 
-def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path / "1"):
-            pass
-
+async def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> None:
     with pytest.raises(NotRecoverable, match="there is no data folder"):
         StoppedMember(str(tmp_path / "none"))
     assert not (tmp_path / "none").exists()
-    asyncio.run(scenario())
+    async with running_node(tmp_path / "1"):
+        pass
     member = StoppedMember(str(tmp_path / "1"))
     with pytest.raises(NotRecoverable, match="is a majority by itself"):
         member.without([2])
     member.close()
 
 
-def test_recovery_sees_a_topic_that_a_long_command_created(tmp_path: Path) -> None:
-    async def create() -> None:
-        async with three_nodes(tmp_path) as nodes:
-            partitions = [NewPartition(assigned=[2])] * 1000
-            await nodes[0].proposer.propose(CreateTopic(topic_id=bytes([1] * 16), name="wide", partitions=partitions))
-
-    asyncio.run(create())
+async def test_recovery_sees_a_topic_that_a_long_command_created(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as nodes:
+        partitions = [NewPartition(assigned=[2])] * 1000
+        await nodes[0].proposer.propose(CreateTopic(topic_id=bytes([1] * 16), name="wide", partitions=partitions))
     with closing(StoppedMember(str(tmp_path / "1"))) as member:
         assert dict(member.without([2, 3]).stranded) == {"wide": 1000}

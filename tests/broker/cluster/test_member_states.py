@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -21,46 +20,37 @@ def known(view: DescribeMembersResponse) -> dict[int, bool]:
     return {member.node_id: member.log_end != UNKNOWN for member in view.members}
 
 
-def test_every_node_reports_the_controllers_view(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, three):
-            assert known(others(one).facts.own_view()) == {1: True, 2: True, 3: True}
-            assert known(others(two).facts.own_view()) == {1: False, 2: True, 3: False}
-            for node in (one, two, three):
-                view = await node.cluster.describe_members()
-                assert (view.error_code, view.controller_id, view.term) == (0, 1, one.log.term)
-                assert view.log_end == one.log.core.commit + 1
-                assert known(view) == {1: True, 2: True, 3: True}
-                assert all(0 <= member.heard_ms_ago < 5_000 for member in view.members)
-
-    asyncio.run(scenario())
+async def test_every_node_reports_the_controllers_view(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three):
+        assert known(others(one).facts.own_view()) == {1: True, 2: True, 3: True}
+        assert known(others(two).facts.own_view()) == {1: False, 2: True, 3: False}
+        for node in (one, two, three):
+            view = await node.cluster.describe_members()
+            assert (view.error_code, view.controller_id, view.term) == (0, 1, one.log.term)
+            assert view.log_end == one.log.core.commit + 1
+            assert known(view) == {1: True, 2: True, 3: True}
+            assert all(0 <= member.heard_ms_ago < 5_000 for member in view.members)
 
 
-def test_a_node_reports_its_own_view_if_the_controller_is_unreachable(
+async def test_a_node_reports_its_own_view_if_the_controller_is_unreachable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def cut_off(*_: object) -> None:
         raise PeerUnreachable("there is no connection")
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (_, two, _):
-            monkeypatch.setattr(others(two).peers, "request", cut_off)
-            view = await two.cluster.describe_members()
-            assert view.error_code == ErrorCode.NOT_CONTROLLER
-            assert known(view) == {1: False, 2: True, 3: False}
-            assert {member.node_id: member.heard_ms_ago for member in view.members} == {1: NEVER, 2: 0, 3: NEVER}
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as (_, two, _):
+        monkeypatch.setattr(others(two).peers, "request", cut_off)
+        view = await two.cluster.describe_members()
+        assert view.error_code == ErrorCode.NOT_CONTROLLER
+        assert known(view) == {1: False, 2: True, 3: False}
+        assert {member.node_id: member.heard_ms_ago for member in view.members} == {1: NEVER, 2: 0, 3: NEVER}
 
 
-def test_a_lagging_member_is_reported_as_lagging(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, three):
-            await three.stop()
-            await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=[]))
-            by_id = {member.node_id: member for member in (await two.cluster.describe_members()).members}
-            assert by_id[2].has_committed
-            assert not by_id[3].has_committed
-            assert by_id[3].log_end <= one.log.core.commit
-
-    asyncio.run(scenario())
+async def test_a_lagging_member_is_reported_as_lagging(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three):
+        await three.stop()
+        await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=[]))
+        by_id = {member.node_id: member for member in (await two.cluster.describe_members()).members}
+        assert by_id[2].has_committed
+        assert not by_id[3].has_committed
+        assert by_id[3].log_end <= one.log.core.commit

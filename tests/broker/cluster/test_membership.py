@@ -117,15 +117,12 @@ async def watched(
     [{ONE: GONE}, {ONE: ASK_TWO, TWO: GONE}, {TWO: GONE}],
     ids=["told at once", "sent on to the controller", "the first can't be reached"],
 )
-def test_a_node_without_a_controller_asks_around_and_learns_of_its_removal(
+async def test_a_node_without_a_controller_asks_around_and_learns_of_its_removal(
     answers: dict[Address, JoinClusterResponse],
 ) -> None:
-    async def scenario() -> None:
-        node = FakeNode()
-        await watched(node, FakeTransport(answers), (ONE, TWO), lambda: False)
-        assert node.is_expelled.is_set()
-
-    asyncio.run(scenario())
+    node = FakeNode()
+    await watched(node, FakeTransport(answers), (ONE, TWO), lambda: False)
+    assert node.is_expelled.is_set()
 
 
 @pytest.mark.parametrize(
@@ -139,86 +136,65 @@ def test_a_node_without_a_controller_asks_around_and_learns_of_its_removal(
     ],
     ids=["nobody there", "nobody knows a controller", "it is a member", "not decided", "the controller is gone"],
 )
-def test_a_node_keeps_asking_until_a_controller_confirms_its_removal(
+async def test_a_node_keeps_asking_until_a_controller_confirms_its_removal(
     answers: dict[Address, JoinClusterResponse],
 ) -> None:
-    async def scenario() -> None:
-        node, transport = FakeNode(), FakeTransport(answers)
-        await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(ONE) >= 4)
-        assert not node.is_expelled.is_set()
-
-    asyncio.run(scenario())
+    node, transport = FakeNode(), FakeTransport(answers)
+    await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(ONE) >= 4)
+    assert not node.is_expelled.is_set()
 
 
-def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal() -> None:
-    async def scenario() -> None:
-        node, transport = FakeNode(), FakeTransport({ONE: GONE})
-        node.leader = 1
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + 0.1
-        await watched(node, transport, (ONE,), lambda: loop.time() >= until_s)
-        assert transport.asked == []
-        node.removed_nodes.add(3)
-        await watched(node, transport, (ONE,), lambda: False)
-        assert node.is_expelled.is_set()
-
-    asyncio.run(scenario())
+async def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal() -> None:
+    node, transport = FakeNode(), FakeTransport({ONE: GONE})
+    node.leader = 1
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + 0.1
+    await watched(node, transport, (ONE,), lambda: loop.time() >= until_s)
+    assert transport.asked == []
+    node.removed_nodes.add(3)
+    await watched(node, transport, (ONE,), lambda: False)
+    assert node.is_expelled.is_set()
 
 
-def test_a_node_withdraws_when_the_image_shows_its_removal() -> None:
-    async def scenario() -> None:
-        node = FakeNode()
-        watch, _ = watching(node, FakeTransport({}))
-        watch.look()
-        assert node.withdrawn == 0
-        node.removed_nodes.add(3)
-        watch.look()
-        assert node.withdrawn == 1
-
-    asyncio.run(scenario())
+async def test_a_node_withdraws_when_the_image_shows_its_removal() -> None:
+    node = FakeNode()
+    watch, _ = watching(node, FakeTransport({}))
+    watch.look()
+    assert node.withdrawn == 0
+    node.removed_nodes.add(3)
+    watch.look()
+    assert node.withdrawn == 1
 
 
-def test_a_node_without_a_controller_also_tries_the_join_addresses() -> None:
-    async def scenario() -> None:
-        node, transport = FakeNode(TWO), FakeTransport({TWO: GONE})
-        await watched(node, transport, (ONE,), lambda: False)
-        assert transport.asked == [ONE, TWO]
-
-    asyncio.run(scenario())
+async def test_a_node_without_a_controller_also_tries_the_join_addresses() -> None:
+    node, transport = FakeNode(TWO), FakeTransport({TWO: GONE})
+    await watched(node, transport, (ONE,), lambda: False)
+    assert transport.asked == [ONE, TWO]
 
 
-def test_a_moved_node_announces_its_address_until_the_log_has_it() -> None:
-    async def scenario() -> None:
-        node, transport = FakeNode(), FakeTransport({ONE: NO_CONTROLLER, TWO: JoinClusterResponse()})
-        node.leader, node.in_log = 2, Address("three", 33)
-        await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(TWO) >= 2)
-        node.in_log = HERE
-        transport.asked.clear()
-        loop = asyncio.get_running_loop()
-        until_s = loop.time() + 0.1
-        await watched(node, transport, (ONE, TWO), lambda: loop.time() >= until_s)
-        assert transport.asked == []
-
-    asyncio.run(scenario())
+async def test_a_moved_node_announces_its_address_until_the_log_has_it() -> None:
+    node, transport = FakeNode(), FakeTransport({ONE: NO_CONTROLLER, TWO: JoinClusterResponse()})
+    node.leader, node.in_log = 2, Address("three", 33)
+    await watched(node, transport, (ONE, TWO), lambda: transport.asked.count(TWO) >= 2)
+    node.in_log = HERE
+    transport.asked.clear()
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + 0.1
+    await watched(node, transport, (ONE, TWO), lambda: loop.time() >= until_s)
+    assert transport.asked == []
 
 
-def test_a_node_without_a_controller_discovers_members_missing_from_its_log() -> None:
-    async def scenario() -> None:
-        members = [Member(node_id=3, host="three", port=3), Member(node_id=5, host="five", port=5)]
-        node, transport = FakeNode(), FakeTransport({ONE: JoinClusterResponse(members=members)})
-        await watched(node, transport, (ONE,), lambda: len(node.introduced) > 0)
-        assert node.introduced[0] == {3: HERE, 5: Address("five", 5)}
-
-    asyncio.run(scenario())
+async def test_a_node_without_a_controller_discovers_members_missing_from_its_log() -> None:
+    members = [Member(node_id=3, host="three", port=3), Member(node_id=5, host="five", port=5)]
+    node, transport = FakeNode(), FakeTransport({ONE: JoinClusterResponse(members=members)})
+    await watched(node, transport, (ONE,), lambda: len(node.introduced) > 0)
+    assert node.introduced[0] == {3: HERE, 5: Address("five", 5)}
 
 
-def test_a_moved_controller_updates_its_own_address() -> None:
-    async def scenario() -> None:
-        node, transport = FakeNode(), FakeTransport({})
-        node.leader, node.in_log = node.me.node_id, Address("three", 33)
-        watch, asked_here = watching(node, transport, here=JoinClusterResponse())
-        await watched(node, transport, (ONE,), lambda: len(asked_here) > 0, watch)
-        assert transport.asked == []
-        assert (asked_here[0].host, asked_here[0].port) == HERE
-
-    asyncio.run(scenario())
+async def test_a_moved_controller_updates_its_own_address() -> None:
+    node, transport = FakeNode(), FakeTransport({})
+    node.leader, node.in_log = node.me.node_id, Address("three", 33)
+    watch, asked_here = watching(node, transport, here=JoinClusterResponse())
+    await watched(node, transport, (ONE,), lambda: len(asked_here) > 0, watch)
+    assert transport.asked == []
+    assert (asked_here[0].host, asked_here[0].port) == HERE

@@ -20,143 +20,118 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 
-def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, three), await Wire.to(three) as wire:
-            await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
-            # and then it is deposed
-            await until(lambda: members(one) == members(two) == {1, 2})
-            await until(three.has_failed.is_set)
-            assert isinstance(three.failure, RemovedFromCluster)
-            assert three.monitoring.readiness.reasons() == [str(three.failure)]
-            assert await wire.is_closed_by_peer()
-            with pytest.raises(OSError, match="Connect call failed"):
-                await Wire.to(three)
-
-    asyncio.run(scenario())
+async def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three), await Wire.to(three) as wire:
+        await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
+        # and then it is deposed
+        await until(lambda: members(one) == members(two) == {1, 2})
+        await until(three.has_failed.is_set)
+        assert isinstance(three.failure, RemovedFromCluster)
+        assert three.monitoring.readiness.reasons() == [str(three.failure)]
+        assert await wire.is_closed_by_peer()
+        with pytest.raises(OSError, match="Connect call failed"):
+            await Wire.to(three)
 
 
-def test_a_node_that_is_asked_to_remove_itself_answers_before_it_closes(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, _, three), await Wire.to(three) as wire:
-            answer = await wire.ask(UnregisterBrokerRequest(broker_id=3), 0)
-            assert (answer.error_code, answer.error_message) == (ErrorCode.NONE, "")
-            assert await wire.is_closed_by_peer()
-            assert three.image.removed_nodes == {3}, "it was notified before it was dropped"
-            await until(three.has_failed.is_set)
-            assert members(one) == {1, 2}
-
-    asyncio.run(scenario())
+async def test_a_node_that_is_asked_to_remove_itself_answers_before_it_closes(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, _, three), await Wire.to(three) as wire:
+        answer = await wire.ask(UnregisterBrokerRequest(broker_id=3), 0)
+        assert (answer.error_code, answer.error_message) == (ErrorCode.NONE, "")
+        assert await wire.is_closed_by_peer()
+        assert three.image.removed_nodes == {3}, "it was notified before it was dropped"
+        await until(three.has_failed.is_set)
+        assert members(one) == {1, 2}
 
 
-def test_a_node_that_missed_its_removal_finds_out_by_asking(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_missed_its_removal_finds_out_by_asking(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def without_a_word(self: Removal, node_id: int) -> None:
         """The node lags."""
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, _, three):
-            await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
-            await one.log.change_members(RemoveMember(3))
-            await until(three.has_failed.is_set)
-            assert isinstance(three.failure, RemovedFromCluster)
-
     monkeypatch.setattr(Removal, "_notify_removed", without_a_word)
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as (one, _, three):
+        await one.proposer.propose(UnregisterNode(node_id=3, incarnation=three.me.incarnation))
+        await one.log.change_members(RemoveMember(3))
+        await until(three.has_failed.is_set)
+        assert isinstance(three.failure, RemovedFromCluster)
 
 
-def test_a_removal_has_the_same_outcome_on_every_node(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, three):
-            unknown = [await node.cluster.remove_node(9) for node in (one, two, three)]
-            assert [outcome.code for outcome in unknown] == [ErrorCode.BROKER_ID_NOT_REGISTERED] * 3
-            assert len(set(unknown)) == 1
-            assert await two.cluster.remove_node(3) == DONE
-            assert members(two) == {1, 2}
-            assert 3 not in one.image.nodes
-            assert three.image.removed_nodes == {3}
-
-    asyncio.run(scenario())
+async def test_a_removal_has_the_same_outcome_on_every_node(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three):
+        unknown = [await node.cluster.remove_node(9) for node in (one, two, three)]
+        assert [outcome.code for outcome in unknown] == [ErrorCode.BROKER_ID_NOT_REGISTERED] * 3
+        assert len(set(unknown)) == 1
+        assert await two.cluster.remove_node(3) == DONE
+        assert members(two) == {1, 2}
+        assert 3 not in one.image.nodes
+        assert three.image.removed_nodes == {3}
 
 
-def test_removing_two_of_three_nodes_at_once_leaves_the_third_running(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, three):
-            outcomes = await asyncio.gather(one.cluster.remove_node(2), one.cluster.remove_node(3))
-            assert outcomes == [DONE, DONE]
-            assert members(one) == {1}
-            await until(lambda: two.has_failed.is_set() and three.has_failed.is_set())
-            assert one.log.is_alone
-            assert (await one.cluster.remove_node(1)).code == ErrorCode.POLICY_VIOLATION
-
-    asyncio.run(scenario())
+async def test_removing_two_of_three_nodes_at_once_leaves_the_third_running(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three):
+        outcomes = await asyncio.gather(one.cluster.remove_node(2), one.cluster.remove_node(3))
+        assert outcomes == [DONE, DONE]
+        assert members(one) == {1}
+        await until(lambda: two.has_failed.is_set() and three.has_failed.is_set())
+        assert one.log.is_alone
+        assert (await one.cluster.remove_node(1)).code == ErrorCode.POLICY_VIOLATION
 
 
-def test_removing_an_unregistered_member_retires_its_id(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, two, _):
-            await one.log.change_members(AddLearner(7, "127.0.0.1", 1))
-            await until(lambda: 7 in members(two))
-            assert await two.cluster.remove_node(7) == DONE
-            assert members(one) == {1, 2, 3}
-            assert 7 in one.image.removed_nodes
-
-    asyncio.run(scenario())
+async def test_removing_an_unregistered_member_retires_its_id(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, _):
+        await one.log.change_members(AddLearner(7, "127.0.0.1", 1))
+        await until(lambda: 7 in members(two))
+        assert await two.cluster.remove_node(7) == DONE
+        assert members(one) == {1, 2, 3}
+        assert 7 in one.image.removed_nodes
 
 
-def test_a_node_that_never_joined_can_only_be_removed_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            assert (await node.cluster.remove_node(5)).code == ErrorCode.BROKER_ID_NOT_REGISTERED
-            await node.proposer.propose(UnregisterNode(node_id=5, incarnation=NEVER_REGISTERED))
-            outcome = await node.cluster.remove_node(5)
-            assert outcome == Outcome(ErrorCode.BROKER_ID_NOT_REGISTERED, "node 5 has already been removed")
-            assert (await node.cluster.remove_node(1)).message.startswith("node 1 is the only voter")
-
-    asyncio.run(scenario())
+async def test_a_node_that_never_joined_can_only_be_removed_once(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        assert (await node.cluster.remove_node(5)).code == ErrorCode.BROKER_ID_NOT_REGISTERED
+        await node.proposer.propose(UnregisterNode(node_id=5, incarnation=NEVER_REGISTERED))
+        outcome = await node.cluster.remove_node(5)
+        assert outcome == Outcome(ErrorCode.BROKER_ID_NOT_REGISTERED, "node 5 has already been removed")
+        assert (await node.cluster.remove_node(1)).message.startswith("node 1 is the only voter")
 
 
-def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
+async def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_is_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # a cluster only has two voters briefly, while a controller is replaced
     monkeypatch.setattr(Admission, "on_change", lambda self, now_s: None)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path / "1") as one:
-            join = "{}:{}".format(*(one.internal_address or ()))
-            there = free_address()
-            async with running_node(tmp_path / "2", join=join, internal_listen=there) as two:
-                await one.log.change_members(PromoteLearners((2,)))
-                await until(lambda: voters(two) == {1, 2})
-                with monkeypatch.context() as patched:
-                    patched.setattr(Removal, "on_change", lambda self: None)  # the node dies before it is dropped
-                    await one.proposer.propose(UnregisterNode(node_id=2, incarnation=two.me.incarnation))
-                    await until(lambda: bool(two.monitoring.readiness.reasons()))
-                    await two.stop()
-                    await until(lambda: one.log.leader == NOBODY)
-            with pytest.raises(RemovedFromCluster):
-                async with running_node(tmp_path / "2", internal_listen=there):
-                    raise AssertionError("it serves")
-            assert members(one) == {1}
-            assert one.log.is_alone
-            await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=[]))
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path / "1") as one:
+        join = "{}:{}".format(*(one.internal_address or ()))
+        there = free_address()
+        async with running_node(tmp_path / "2", join=join, internal_listen=there) as two:
+            await one.log.change_members(PromoteLearners((2,)))
+            await until(lambda: voters(two) == {1, 2})
+            with monkeypatch.context() as patched:
+                patched.setattr(Removal, "on_change", lambda self: None)  # the node dies before it is dropped
+                await one.proposer.propose(UnregisterNode(node_id=2, incarnation=two.me.incarnation))
+                await until(lambda: bool(two.monitoring.readiness.reasons()))
+                await two.stop()
+                await until(lambda: one.log.leader == NOBODY)
+        with pytest.raises(RemovedFromCluster):
+            async with running_node(tmp_path / "2", internal_listen=there):
+                raise AssertionError("it serves")
+        assert members(one) == {1}
+        assert one.log.is_alone
+        await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=[]))
 
 
-def test_removing_the_only_voter_promotes_the_other_node(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path / "1") as one:
-            join = "{}:{}".format(*(one.internal_address or ()))
-            async with running_node(tmp_path / "2", join=join) as two:
-                await until(lambda: members(two) == {1, 2})
-                assert voters(one) == {1}
-                assert await two.cluster.remove_node(1) == DONE
-                await until(one.has_failed.is_set)
-                assert voters(two) == members(two) == {2}
-                await two.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=[]))
-
-    asyncio.run(scenario())
+async def test_removing_the_only_voter_promotes_the_other_node(tmp_path: Path) -> None:
+    async with running_node(tmp_path / "1") as one:
+        join = "{}:{}".format(*(one.internal_address or ()))
+        async with running_node(tmp_path / "2", join=join) as two:
+            await until(lambda: members(two) == {1, 2})
+            assert voters(one) == {1}
+            assert await two.cluster.remove_node(1) == DONE
+            await until(one.has_failed.is_set)
+            assert voters(two) == members(two) == {2}
+            await two.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="2", configs=[]))
 
 
 class Answers:
@@ -191,7 +166,7 @@ REFUSED = Outcome(ErrorCode.POLICY_VIOLATION, "it holds much")
     ],
     ids=["elected later", "died, then refused", "died, and had done it", "died twice", "died, unknown", "unknown"],
 )
-def test_a_removal_is_retried_with_the_next_controller(
+async def test_a_removal_is_retried_with_the_next_controller(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answers: tuple[Outcome, ...], outcome: Outcome
 ) -> None:
     asked = Answers(*answers)
@@ -202,29 +177,23 @@ def test_a_removal_is_retried_with_the_next_controller(
     monkeypatch.setattr(Removal, "_ask_controller", ask)
     monkeypatch.setattr("walrusmq.broker.cluster.removal.CALL_TIMEOUT_MS", 100)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            assert await node.cluster.remove_node(9) == outcome
-            assert asked.outcomes == []
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node:
+        assert await node.cluster.remove_node(9) == outcome
+        assert asked.outcomes == []
 
 
 @pytest.mark.parametrize(
     ("always", "told"), [(NOT_NOW, "no controller"), (LOST, "node 9 may or may not have been removed")]
 )
-def test_a_removal_eventually_times_out(
+async def test_a_removal_eventually_times_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, always: Outcome, told: str
 ) -> None:
     async def ask(self: Removal, node_id: int) -> Outcome:
         return always
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            outcome = await node.cluster.remove_node(9)
-            assert outcome.code == always.code
-            assert told in outcome.message
-
     monkeypatch.setattr(Removal, "_ask_controller", ask)
     monkeypatch.setattr("walrusmq.broker.cluster.removal.REMOVE_TIMEOUT_S", 0.2)
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node:
+        outcome = await node.cluster.remove_node(9)
+        assert outcome.code == always.code
+        assert told in outcome.message

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -57,34 +56,28 @@ def leaders_messages(sender: int, to: int, term: int) -> list[Message]:
 
 
 @pytest.mark.parametrize("node_id", [STRANGER, GUEST], ids=["a stranger", "a learner"])
-def test_a_non_voter_cannot_depose_the_controller(tmp_path: Path, node_id: int) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, met_by(node, node_id) as dialer:
-            await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
-            term = node.log.term
-            for message in leaders_messages(node_id, node.node_id, term):
-                assert await answer(dialer, to_wire([message]), RaftMessagesResponse) == RaftMessagesResponse()
-            await node.log.change_members(AddLearner(3, "127.0.0.1", 1))
-            assert (node.log.leader, node.log.term, node.failure) == (node.node_id, term, None)
-
-    asyncio.run(scenario())
+async def test_a_non_voter_cannot_depose_the_controller(tmp_path: Path, node_id: int) -> None:
+    async with running_node(tmp_path) as node, met_by(node, node_id) as dialer:
+        await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
+        term = node.log.term
+        for message in leaders_messages(node_id, node.node_id, term):
+            assert await answer(dialer, to_wire([message]), RaftMessagesResponse) == RaftMessagesResponse()
+        await node.log.change_members(AddLearner(3, "127.0.0.1", 1))
+        assert (node.log.leader, node.log.term, node.failure) == (node.node_id, term, None)
 
 
-def test_a_non_member_can_only_ask_to_join(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, met_by(node, STRANGER) as dialer:
-            command = ForwardProposeRequest(timeout_ms=1_000, command=encode_command(topic("t")))
-            beat = NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation)
-            asked = [
-                await answer(dialer, command, ForwardProposeResponse),
-                await answer(dialer, beat, NodeHeartbeatResponse),
-                await answer(dialer, RemoveNodeRequest(node_id=node.node_id), RemoveNodeResponse),
-            ]
-            assert [each.error_code for each in asked] == [ErrorCode.INVALID_REQUEST] * 3
-            assert {each.error_message for each in asked} == {f"node {STRANGER} isn't a member of the cluster"}
-            assert not node.image.topics
-
-    asyncio.run(scenario())
+async def test_a_non_member_can_only_ask_to_join(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, met_by(node, STRANGER) as dialer:
+        command = ForwardProposeRequest(timeout_ms=1_000, command=encode_command(topic("t")))
+        beat = NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation)
+        asked = [
+            await answer(dialer, command, ForwardProposeResponse),
+            await answer(dialer, beat, NodeHeartbeatResponse),
+            await answer(dialer, RemoveNodeRequest(node_id=node.node_id), RemoveNodeResponse),
+        ]
+        assert [each.error_code for each in asked] == [ErrorCode.INVALID_REQUEST] * 3
+        assert {each.error_message for each in asked} == {f"node {STRANGER} isn't a member of the cluster"}
+        assert not node.image.topics
 
 
 def topic(name: str, *, partitions: int = 1, **configs: str) -> CreateTopic:
@@ -108,37 +101,28 @@ def topic(name: str, *, partitions: int = 1, **configs: str) -> CreateTopic:
     ],
     ids=["unknown type", "nothing", "too long", "illegal name", "unreadable config", "too many partitions"],
 )
-def test_an_invalid_command_from_a_member_is_rejected(tmp_path: Path, command: bytes, code: ErrorCode) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
-            await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
-            last_index = node.log.core.log.last_index
-            request = ForwardProposeRequest(timeout_ms=1_000, command=command)
-            refused = await answer(dialer, request, ForwardProposeResponse)
-            assert refused.error_code == code
-            assert node.log.core.log.last_index == last_index
-
-    asyncio.run(scenario())
+async def test_an_invalid_command_from_a_member_is_rejected(tmp_path: Path, command: bytes, code: ErrorCode) -> None:
+    async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
+        await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
+        last_index = node.log.core.log.last_index
+        request = ForwardProposeRequest(timeout_ms=1_000, command=command)
+        refused = await answer(dialer, request, ForwardProposeResponse)
+        assert refused.error_code == code
+        assert node.log.core.log.last_index == last_index
 
 
-def test_a_member_cannot_send_heartbeats_for_another_node(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
-            await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
-            beat = NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation)
-            assert (await answer(dialer, beat, NodeHeartbeatResponse)).error_code == ErrorCode.INVALID_REQUEST
-
-    asyncio.run(scenario())
+async def test_a_member_cannot_send_heartbeats_for_another_node(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, met_by(node, GUEST) as dialer:
+        await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
+        beat = NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation)
+        assert (await answer(dialer, beat, NodeHeartbeatResponse)).error_code == ErrorCode.INVALID_REQUEST
 
 
-def test_an_unreadable_command_in_the_log_is_skipped_at_each_start(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            with pytest.raises(Exception, match="no metadata command of type 32767"):
-                await node.log.propose(b"\x7f\xff\0\0")
-            await node.proposer.propose(topic("later"))
-        async with running_node(tmp_path) as node:
-            await until(lambda: node.life.is_serving)
-            assert list(node.image.topics_by_name) == ["later"]
-
-    asyncio.run(scenario())
+async def test_an_unreadable_command_in_the_log_is_skipped_at_each_start(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        with pytest.raises(Exception, match="no metadata command of type 32767"):
+            await node.log.propose(b"\x7f\xff\0\0")
+        await node.proposer.propose(topic("later"))
+    async with running_node(tmp_path) as node:
+        await until(lambda: node.life.is_serving)
+        assert list(node.image.topics_by_name) == ["later"]

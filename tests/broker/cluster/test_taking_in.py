@@ -35,21 +35,18 @@ def address_in_log(node: Node, node_id: int) -> tuple[str, int]:
     return member.host, member.port
 
 
-def test_an_unusable_address_is_rejected(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (one, _, three):
-            for host, port in [("", 9093), ("h" * 256, 9093), ("127.0.0.1", 0), ("0.0.0.0", 9093), ("::", 9093)]:
-                assert await answer(one, host, port) is ErrorCode.INVALID_REQUEST
-            assert await answer(one, "127.0.0.1", 0, member=3) is ErrorCode.INVALID_REQUEST
-            # a node that doesn't know its address can still ask whether it is a member
-            assert await answer(one, "0.0.0.0", 9093, member=3) is ErrorCode.NONE
-            assert members(one) == {1, 2, 3}
-            assert address_in_log(one, 3) == three.internal_address
-
-    asyncio.run(scenario())
+async def test_an_unusable_address_is_rejected(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, _, three):
+        for host, port in [("", 9093), ("h" * 256, 9093), ("127.0.0.1", 0), ("0.0.0.0", 9093), ("::", 9093)]:
+            assert await answer(one, host, port) is ErrorCode.INVALID_REQUEST
+        assert await answer(one, "127.0.0.1", 0, member=3) is ErrorCode.INVALID_REQUEST
+        # a node that doesn't know its address can still ask whether it is a member
+        assert await answer(one, "0.0.0.0", 9093, member=3) is ErrorCode.NONE
+        assert members(one) == {1, 2, 3}
+        assert address_in_log(one, 3) == three.internal_address
 
 
-def test_nodes_that_join_at_the_same_time_get_different_ids(tmp_path: Path) -> None:
+async def test_nodes_that_join_at_the_same_time_get_different_ids(tmp_path: Path) -> None:
     async def join(controller: Node, port: int) -> int:
         """Retry until the controller admits a node with this port."""
         request = JoinClusterRequest(
@@ -64,4 +61,4 @@ def test_nodes_that_join_at_the_same_time_get_different_ids(tmp_path: Path) -> N
         async with three_nodes(tmp_path) as (one, _, _), asyncio.timeout(PATIENCE_S):
             assert sorted(await asyncio.gather(*[join(one, port) for port in (1, 2, 3)])) == [4, 5, 6]
 
-    asyncio.run(scenario())
+    await scenario()

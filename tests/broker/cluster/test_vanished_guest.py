@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from support.embedded import Wire, batch_of, create_topic, produce, running_node, until
@@ -25,16 +24,13 @@ async def creates_and_takes_records(node: Node, topic: str) -> None:
         assert only_partition(await wire.ask(produce(topic, batch_of(b"x")), 9)).error_code == 0
 
 
-def test_the_first_node_keeps_working_after_the_second_vanishes(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, lease_ms=500) as node:
-            await node.cluster.describe_members()  # this starts its cluster transport
-            await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
-            await node.proposer.propose(RegisterNode(node_id=GUEST))
-            await until(lambda: not node.image.is_live(GUEST))
-            await creates_and_takes_records(node, "while-it-is-gone")
-        async with running_node(tmp_path, lease_ms=500) as node:
-            assert (members(node), voters(node)) == ({1, GUEST}, {1})
-            await creates_and_takes_records(node, "after-a-restart")
-
-    asyncio.run(scenario())
+async def test_the_first_node_keeps_working_after_the_second_vanishes(tmp_path: Path) -> None:
+    async with running_node(tmp_path, lease_ms=500) as node:
+        await node.cluster.describe_members()  # this starts its cluster transport
+        await node.log.change_members(AddLearner(GUEST, "127.0.0.1", 1))
+        await node.proposer.propose(RegisterNode(node_id=GUEST))
+        await until(lambda: not node.image.is_live(GUEST))
+        await creates_and_takes_records(node, "while-it-is-gone")
+    async with running_node(tmp_path, lease_ms=500) as node:
+        assert (members(node), voters(node)) == ({1, GUEST}, {1})
+        await creates_and_takes_records(node, "after-a-restart")

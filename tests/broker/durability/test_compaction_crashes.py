@@ -118,5 +118,5 @@ class _History:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_last_value_of_each_key_survives_crashes(tmp_path: Path, seed: int) -> None:
-    asyncio.run(_History(tmp_path, seed).run())
+async def test_the_last_value_of_each_key_survives_crashes(tmp_path: Path, seed: int) -> None:
+    await _History(tmp_path, seed).run()

@@ -57,7 +57,7 @@ async def sees_nothing(observer: Wire, after: int = 0) -> None:
 
 
 @pytest.mark.parametrize(("partitions", "batch_bytes"), [(200, 10), (6, 900_000)])
-def test_long_produce_requests_are_appended_in_order_without_waiting_for_each_others_syncs(
+async def test_long_produce_requests_are_appended_in_order_without_waiting_for_each_others_syncs(
     tmp_path: Path, partitions: int, batch_bytes: int
 ) -> None:
     def request() -> ProduceRequest:
@@ -66,182 +66,150 @@ def test_long_produce_requests_are_appended_in_order_without_waiting_for_each_ot
             acks=-1, timeout_ms=60_000, topic_data=[TopicProduceData(name="many", partition_data=data)]
         )
 
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
-            await create_topic(observer, "many", partitions)
-            with disk.held("fdatasync"):
-                for _ in range(3):
-                    wire.send(request(), 9)
-                await until(lambda: node.metrics.entries_appended == 3 * partitions)
-            for number in range(3):
-                (topic,) = (await wire.receive(request(), 9)).responses
-                assert {(part.error_code, part.base_offset) for part in topic.partition_responses} == {(0, number)}
-
-    asyncio.run(scenario())
+    async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+        await create_topic(observer, "many", partitions)
+        with disk.held("fdatasync"):
+            for _ in range(3):
+                wire.send(request(), 9)
+            await until(lambda: node.metrics.entries_appended == 3 * partitions)
+        for number in range(3):
+            (topic,) = (await wire.receive(request(), 9)).responses
+            assert {(part.error_code, part.base_offset) for part in topic.partition_responses} == {(0, number)}
 
 
 @pytest.mark.parametrize(("fsync", "configs"), [("batch", {}), ("never", {"flush_messages": "1"})])
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("earlier", [0, 2], ids=["decoded", "fast path"])
-def test_records_are_only_acknowledged_and_visible_after_their_sync(
+async def test_records_are_only_acknowledged_and_visible_after_their_sync(
     tmp_path: Path, earlier: int, acks: int, fsync: str, configs: dict[str, str]
 ) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path, fsync, **configs) as (node, disk, observer), await Wire.to(node) as wire:
-            for number in range(earlier):
-                await wire.ask(produce("t", batch_of(b"%d" % number), acks=acks), 9)
-            with disk.held("fdatasync"):
-                for number in range(earlier, 50):
-                    wire.send(produce("t", batch_of(b"%d" % number), acks=acks), 9)
-                await until(lambda: node.metrics.entries_appended == 50)
-                first = asyncio.create_task(wire.receive(produce("t", None), 9))
-                await sees_nothing(observer, earlier)
-                assert not first.done()
+    async with node_on_a_disk(tmp_path, fsync, **configs) as (node, disk, observer), await Wire.to(node) as wire:
+        for number in range(earlier):
+            await wire.ask(produce("t", batch_of(b"%d" % number), acks=acks), 9)
+        with disk.held("fdatasync"):
             for number in range(earlier, 50):
-                part = only_partition(await (first if number == earlier else wire.receive(produce("t", None), 9)))
-                assert (part.error_code, part.base_offset) == (0, number)
-            assert await read_all(observer, "t") == [(number, b"%d" % number) for number in range(50)]
-
-    asyncio.run(scenario())
-
-
-def test_acks_0_does_not_block_but_is_only_visible_after_the_sync(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
-            with disk.held("fdatasync"):
-                for number in range(10):
-                    wire.send(produce("t", batch_of(b"%d" % number), acks=0), 9)
-                assert (await wire.ask(HELLO, 3)).error_code == 0
-                assert node.metrics.entries_appended == 10
-                await sees_nothing(observer)
-            await until(lambda: node.led.by_name["t"][0].high_watermark == 10)
-            assert len(await read_all(observer, "t")) == 10
-
-    asyncio.run(scenario())
+                wire.send(produce("t", batch_of(b"%d" % number), acks=acks), 9)
+            await until(lambda: node.metrics.entries_appended == 50)
+            first = asyncio.create_task(wire.receive(produce("t", None), 9))
+            await sees_nothing(observer, earlier)
+            assert not first.done()
+        for number in range(earlier, 50):
+            part = only_partition(await (first if number == earlier else wire.receive(produce("t", None), 9)))
+            assert (part.error_code, part.base_offset) == (0, number)
+        assert await read_all(observer, "t") == [(number, b"%d" % number) for number in range(50)]
 
 
-def test_a_waiting_fetch_is_woken_by_the_sync_not_by_the_append(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with (
-            node_on_a_disk(tmp_path) as (node, disk, observer),
-            await Wire.to(node) as wire,
-            await Wire.to(node) as consumer,
-        ):
-            consumer.send(fetch("t", 0, max_wait_ms=100_000), 12)
-            await until(lambda: node.services.waiting_fetches)
-            with disk.held("fdatasync"):
-                wire.send(produce("t", batch_of(b"x")), 9)
-                await until(lambda: node.metrics.entries_appended)
-                await sees_nothing(observer)
-                assert len(node.services.waiting_fetches) == 1
-            data = only_partition(await consumer.receive(fetch("t", 0), 12))
-            assert (data.high_watermark, found_in(data)) == (1, [(0, b"x")])
+async def test_acks_0_does_not_block_but_is_only_visible_after_the_sync(tmp_path: Path) -> None:
+    async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+        with disk.held("fdatasync"):
+            for number in range(10):
+                wire.send(produce("t", batch_of(b"%d" % number), acks=0), 9)
+            assert (await wire.ask(HELLO, 3)).error_code == 0
+            assert node.metrics.entries_appended == 10
+            await sees_nothing(observer)
+        await until(lambda: node.led.by_name["t"][0].high_watermark == 10)
+        assert len(await read_all(observer, "t")) == 10
 
-    asyncio.run(scenario())
+
+async def test_a_waiting_fetch_is_woken_by_the_sync_not_by_the_append(tmp_path: Path) -> None:
+    async with (
+        node_on_a_disk(tmp_path) as (node, disk, observer),
+        await Wire.to(node) as wire,
+        await Wire.to(node) as consumer,
+    ):
+        consumer.send(fetch("t", 0, max_wait_ms=100_000), 12)
+        await until(lambda: node.services.waiting_fetches)
+        with disk.held("fdatasync"):
+            wire.send(produce("t", batch_of(b"x")), 9)
+            await until(lambda: node.metrics.entries_appended)
+            await sees_nothing(observer)
+            assert len(node.services.waiting_fetches) == 1
+        data = only_partition(await consumer.receive(fetch("t", 0), 12))
+        assert (data.high_watermark, found_in(data)) == (1, [(0, b"x")])
 
 
 @pytest.mark.parametrize("earlier", [0, 2], ids=["decoded", "fast path"])
-def test_a_retry_is_not_acknowledged_before_the_original_is_synced(tmp_path: Path, earlier: int) -> None:
-    async def scenario() -> None:
-        async with (
-            node_on_a_disk(tmp_path) as (node, disk, observer),
-            await Wire.to(node) as first,
-            await Wire.to(node) as second,
-        ):
-            for _ in range(earlier):
-                await second.ask(produce("t", batch_of(b"x")), 9)
-            batch = batch_of(b"once", producer=Producer(7, 0, 0))
-            with disk.held("fdatasync"):
-                first.send(produce("t", batch), 9)
-                await until(lambda: node.metrics.entries_appended > earlier)
-                repeat = asyncio.create_task(second.ask(produce("t", batch), 9))
-                await sees_nothing(observer, earlier)
-                assert not repeat.done()
-            for answer in (await first.receive(produce("t", None), 9), await repeat):
-                part = only_partition(answer)
-                assert (part.error_code, part.base_offset) == (0, earlier)
-            assert (await read_all(observer, "t"))[earlier:] == [(earlier, b"once")]
-
-    asyncio.run(scenario())
+async def test_a_retry_is_not_acknowledged_before_the_original_is_synced(tmp_path: Path, earlier: int) -> None:
+    async with (
+        node_on_a_disk(tmp_path) as (node, disk, observer),
+        await Wire.to(node) as first,
+        await Wire.to(node) as second,
+    ):
+        for _ in range(earlier):
+            await second.ask(produce("t", batch_of(b"x")), 9)
+        batch = batch_of(b"once", producer=Producer(7, 0, 0))
+        with disk.held("fdatasync"):
+            first.send(produce("t", batch), 9)
+            await until(lambda: node.metrics.entries_appended > earlier)
+            repeat = asyncio.create_task(second.ask(produce("t", batch), 9))
+            await sees_nothing(observer, earlier)
+            assert not repeat.done()
+        for answer in (await first.receive(produce("t", None), 9), await repeat):
+            part = only_partition(answer)
+            assert (part.error_code, part.base_offset) == (0, earlier)
+        assert (await read_all(observer, "t"))[earlier:] == [(earlier, b"once")]
 
 
-def test_a_request_is_answered_once_its_last_partition_is_synced(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
-            request = produce("t", batch_of(b"zero"))
-            request.topic_data[0].partition_data += (
-                produce("t", batch_of(b"one"), partition=1).topic_data[0].partition_data
-            )
-            with disk.held("fdatasync"):
-                answer = asyncio.create_task(wire.ask(request, 9))
-                await until(lambda: node.metrics.entries_appended == 2)
-                await sees_nothing(observer)
-                assert not answer.done()
-            parts = (await answer).responses[0].partition_responses
-            assert [(part.index, part.error_code, part.base_offset) for part in parts] == [(0, 0, 0), (1, 0, 0)]
-
-    asyncio.run(scenario())
+async def test_a_request_is_answered_once_its_last_partition_is_synced(tmp_path: Path) -> None:
+    async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+        request = produce("t", batch_of(b"zero"))
+        request.topic_data[0].partition_data += produce("t", batch_of(b"one"), partition=1).topic_data[0].partition_data
+        with disk.held("fdatasync"):
+            answer = asyncio.create_task(wire.ask(request, 9))
+            await until(lambda: node.metrics.entries_appended == 2)
+            await sees_nothing(observer)
+            assert not answer.done()
+        parts = (await answer).responses[0].partition_responses
+        assert [(part.index, part.error_code, part.base_offset) for part in parts] == [(0, 0, 0), (1, 0, 0)]
 
 
-def test_a_request_that_times_out_during_the_sync_is_still_stored(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
-            with disk.held("fdatasync"):
-                part = only_partition(await wire.ask(produce("t", batch_of(b"late"), timeout_ms=50), 9))
-                assert (part.error_code, part.base_offset) == (7, -1)
-                await sees_nothing(observer)
-            await until(lambda: node.led.by_name["t"][0].high_watermark == 1)
-            assert await read_all(observer, "t") == [(0, b"late")]
-
-    asyncio.run(scenario())
+async def test_a_request_that_times_out_during_the_sync_is_still_stored(tmp_path: Path) -> None:
+    async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+        with disk.held("fdatasync"):
+            part = only_partition(await wire.ask(produce("t", batch_of(b"late"), timeout_ms=50), 9))
+            assert (part.error_code, part.base_offset) == (7, -1)
+            await sees_nothing(observer)
+        await until(lambda: node.led.by_name["t"][0].high_watermark == 1)
+        assert await read_all(observer, "t") == [(0, b"late")]
 
 
-def test_a_timeout_of_zero_still_waits_for_the_sync(tmp_path: Path) -> None:
+async def test_a_timeout_of_zero_still_waits_for_the_sync(tmp_path: Path) -> None:
     """In Kafka, the timeout only applies to other replicas."""
 
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, _), await Wire.to(node) as wire:
-            for offset in range(4):  # the last two take the fast path
-                with disk.held("fdatasync"):
-                    answer = asyncio.create_task(wire.ask(produce("t", batch_of(b"x"), timeout_ms=0), 9))
-                    looked_at_deadlines_s = time.monotonic() + 2 * DEADLINE_GRAIN_S
-                    await until(lambda: time.monotonic() > looked_at_deadlines_s)  # noqa: B023
-                part = only_partition(await answer)
-                assert (part.error_code, part.base_offset) == (0, offset)
-
-    asyncio.run(scenario())
-
-
-def test_a_new_topic_is_only_acknowledged_and_visible_after_the_metadata_sync(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+    async with node_on_a_disk(tmp_path) as (node, disk, _), await Wire.to(node) as wire:
+        for offset in range(4):  # the last two take the fast path
             with disk.held("fdatasync"):
-                topic = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
-                made = asyncio.create_task(wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7))
-                for _ in range(ROUND_TRIPS):
-                    answer = await observer.ask(MetadataRequest(topics=None), 12)
-                    assert [topic.name for topic in answer.topics] == ["t"]
-                assert not made.done()
-            assert (await made).topics[0].error_code == 0
-            assert only_partition(await wire.ask(produce("new", batch_of(b"x")), 9)).error_code == 0
-
-    asyncio.run(scenario())
+                answer = asyncio.create_task(wire.ask(produce("t", batch_of(b"x"), timeout_ms=0), 9))
+                looked_at_deadlines_s = time.monotonic() + 2 * DEADLINE_GRAIN_S
+                await until(lambda: time.monotonic() > looked_at_deadlines_s)  # noqa: B023
+            part = only_partition(await answer)
+            assert (part.error_code, part.base_offset) == (0, offset)
 
 
-def test_many_connections_share_a_few_syncs(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with node_on_a_disk(tmp_path) as (node, disk, _):
-            wires = [await Wire.to(node) for _ in range(32)]
-            with disk.held("fdatasync"):
-                for wire in wires:
-                    wire.send(produce("t", batch_of(b"x")), 9)
-                await until(lambda: node.metrics.entries_appended == 32)
-                before = node.store.counters.syncs
-            answers = [only_partition(await wire.receive(produce("t", None), 9)) for wire in wires]
-            assert {answer.error_code for answer in answers} == {0}
-            assert sorted(answer.base_offset for answer in answers) == list(range(32))
-            assert node.store.counters.syncs - before <= 3
+async def test_a_new_topic_is_only_acknowledged_and_visible_after_the_metadata_sync(tmp_path: Path) -> None:
+    async with node_on_a_disk(tmp_path) as (node, disk, observer), await Wire.to(node) as wire:
+        with disk.held("fdatasync"):
+            topic = CreatableTopic(name="new", num_partitions=1, replication_factor=1)
+            made = asyncio.create_task(wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7))
+            for _ in range(ROUND_TRIPS):
+                answer = await observer.ask(MetadataRequest(topics=None), 12)
+                assert [topic.name for topic in answer.topics] == ["t"]
+            assert not made.done()
+        assert (await made).topics[0].error_code == 0
+        assert only_partition(await wire.ask(produce("new", batch_of(b"x")), 9)).error_code == 0
+
+
+async def test_many_connections_share_a_few_syncs(tmp_path: Path) -> None:
+    async with node_on_a_disk(tmp_path) as (node, disk, _):
+        wires = [await Wire.to(node) for _ in range(32)]
+        with disk.held("fdatasync"):
             for wire in wires:
-                wire.writer.close()
-
-    asyncio.run(scenario())
+                wire.send(produce("t", batch_of(b"x")), 9)
+            await until(lambda: node.metrics.entries_appended == 32)
+            before = node.store.counters.syncs
+        answers = [only_partition(await wire.receive(produce("t", None), 9)) for wire in wires]
+        assert {answer.error_code for answer in answers} == {0}
+        assert sorted(answer.base_offset for answer in answers) == list(range(32))
+        assert node.store.counters.syncs - before <= 3
+        for wire in wires:
+            wire.writer.close()

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
@@ -28,123 +27,104 @@ PATIENCE_S = 60.0
 MAX_THOUSAND_TOPICS_S = 1.0
 
 
-def run(scenario: Awaitable[None]) -> None:
-    async def bounded() -> None:
-        await asyncio.wait_for(scenario, PATIENCE_S)
-
-    asyncio.run(bounded())
-
-
-def test_the_same_folder_survives_twenty_restarts(tmp_path: Path) -> None:
+@pytest.mark.timeout(60)
+async def test_the_same_folder_survives_twenty_restarts(tmp_path: Path) -> None:
     """Each start appends to the log that the previous ones wrote."""
 
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        await metadata.propose_all([register(), create(1), create(2)])
-        await metadata.log.stop()
-        for start in range(20):
-            again = await started(tmp_path / "metadata")
-            assert sorted(again.image.topics_by_name) == ["topic-1", "topic-2"]
-            assert again.log.applied_index == 3 + start
-            await again.propose_all([register()])
-            await again.log.stop()
-
-    run(scenario())
+    metadata = await started(tmp_path / "metadata")
+    await metadata.propose_all([register(), create(1), create(2)])
+    await metadata.log.stop()
+    for start in range(20):
+        again = await started(tmp_path / "metadata")
+        assert sorted(again.image.topics_by_name) == ["topic-1", "topic-2"]
+        assert again.log.applied_index == 3 + start
+        await again.propose_all([register()])
+        await again.log.stop()
 
 
 @pytest.mark.parametrize("count", [1000, 4000, 7000])
-def test_thousands_of_topics_survive_a_restart(tmp_path: Path, count: int) -> None:
+@pytest.mark.timeout(60)
+async def test_thousands_of_topics_survive_a_restart(tmp_path: Path, count: int) -> None:
     """The largest count is enough to trigger a snapshot, which must reach the disk."""
 
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        await metadata.propose_all([register()])
-        for first in range(0, count, 1000):
-            await metadata.propose_all([create(number) for number in range(first, first + 1000)])
-        await metadata.log.stop()
-        assert any((tmp_path / "metadata").glob("*.snapshot")) == (count > SNAPSHOT_EVERY_ENTRIES)
-        again = await started(tmp_path / "metadata")
-        assert again.image.snapshot() == metadata.image.snapshot()
-        assert len(again.image.topics) == count
-        await again.log.stop()
-
-    run(scenario())
+    metadata = await started(tmp_path / "metadata")
+    await metadata.propose_all([register()])
+    for first in range(0, count, 1000):
+        await metadata.propose_all([create(number) for number in range(first, first + 1000)])
+    await metadata.log.stop()
+    assert any((tmp_path / "metadata").glob("*.snapshot")) == (count > SNAPSHOT_EVERY_ENTRIES)
+    again = await started(tmp_path / "metadata")
+    assert again.image.snapshot() == metadata.image.snapshot()
+    assert len(again.image.topics) == count
+    await again.log.stop()
 
 
-def test_5500_rollovers_survive_a_restart(tmp_path: Path) -> None:
+@pytest.mark.timeout(60)
+async def test_5500_rollovers_survive_a_restart(tmp_path: Path) -> None:
     """The metadata folder must also stay small."""
 
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        await metadata.propose_all([register(), create(1)])
-        planned = ClusterImage.restore(metadata.image.snapshot())
-        commands = []
-        for _ in range(5500):
-            commands.append(roll(planned, entries=1))
-            planned.apply(planned.applied_index + 1, commands[-1])
-        for first in range(0, 5500, 500):
-            await metadata.propose_all(commands[first : first + 500])
-        await metadata.log.stop()
-        again = await started(tmp_path / "metadata")
-        again.image.check()
-        assert again.image.snapshot() == metadata.image.snapshot() == planned.snapshot()
-        assert again.image.topics[topic_id(1)].partitions[0].open.id == 5501
-        await again.log.stop()
-        size = sum(file.stat().st_size for file in (tmp_path / "metadata").iterdir())
-        assert size < 4_000_000
-
-    run(scenario())
+    metadata = await started(tmp_path / "metadata")
+    await metadata.propose_all([register(), create(1)])
+    planned = ClusterImage.restore(metadata.image.snapshot())
+    commands = []
+    for _ in range(5500):
+        commands.append(roll(planned, entries=1))
+        planned.apply(planned.applied_index + 1, commands[-1])
+    for first in range(0, 5500, 500):
+        await metadata.propose_all(commands[first : first + 500])
+    await metadata.log.stop()
+    again = await started(tmp_path / "metadata")
+    again.image.check()
+    assert again.image.snapshot() == metadata.image.snapshot() == planned.snapshot()
+    assert again.image.topics[topic_id(1)].partitions[0].open.id == 5501
+    await again.log.stop()
+    size = sum(file.stat().st_size for file in (tmp_path / "metadata").iterdir())
+    assert size < 4_000_000
 
 
-def test_rollovers_proposed_at_once_by_many_writers_seal_each_segment_once(tmp_path: Path) -> None:
+@pytest.mark.timeout(60)
+async def test_rollovers_proposed_at_once_by_many_writers_seal_each_segment_once(tmp_path: Path) -> None:
     """Every writer that passes the limit may propose the rollover, but only one proposal may apply."""
 
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        await metadata.propose_all([register(), create(1)])
-        for segment_id in range(1, 31):
-            payload = encode_command(roll(metadata.image, entries=100))
-            answers = await asyncio.gather(*(metadata.log.propose(payload) for _ in range(32)), return_exceptions=True)
-            assert sum(not isinstance(answer, KafkaError) for answer in answers) == 1
-            assert metadata.image.topics[topic_id(1)].partitions[0].open.id == segment_id + 1
-        await metadata.log.stop()
-        again = await started(tmp_path / "metadata")
-        sealed = again.image.topics[topic_id(1)].partitions[0].sealed
-        assert [segment.end_offset - segment.first_offset for segment in sealed] == [100] * 30
-        await again.log.stop()
-
-    run(scenario())
+    metadata = await started(tmp_path / "metadata")
+    await metadata.propose_all([register(), create(1)])
+    for segment_id in range(1, 31):
+        payload = encode_command(roll(metadata.image, entries=100))
+        answers = await asyncio.gather(*(metadata.log.propose(payload) for _ in range(32)), return_exceptions=True)
+        assert sum(not isinstance(answer, KafkaError) for answer in answers) == 1
+        assert metadata.image.topics[topic_id(1)].partitions[0].open.id == segment_id + 1
+    await metadata.log.stop()
+    again = await started(tmp_path / "metadata")
+    sealed = again.image.topics[topic_id(1)].partitions[0].sealed
+    assert [segment.end_offset - segment.first_offset for segment in sealed] == [100] * 30
+    await again.log.stop()
 
 
-def test_a_thousand_topics_proposed_at_once_take_less_than_a_second_of_cpu_time(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        await metadata.propose_all([register()])
-        before = time.process_time()
-        await metadata.propose_all([create(number) for number in range(1000)])
-        assert time.process_time() - before < MAX_THOUSAND_TOPICS_S
-        await metadata.log.stop()
-
-    run(scenario())
+@pytest.mark.timeout(60)
+async def test_a_thousand_topics_proposed_at_once_take_less_than_a_second_of_cpu_time(tmp_path: Path) -> None:
+    metadata = await started(tmp_path / "metadata")
+    await metadata.propose_all([register()])
+    before = time.process_time()
+    await metadata.propose_all([create(number) for number in range(1000)])
+    assert time.process_time() - before < MAX_THOUSAND_TOPICS_S
+    await metadata.log.stop()
 
 
-def test_the_recorded_history_gives_the_same_image_on_every_replay(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        metadata = await started(tmp_path / "metadata")
-        history: list[Any] = []
-        metadata.image.subscribe(lambda index, command, result: history.append((index, command)))
-        await metadata.propose_all([register(), create(1, 3), create(2)])
-        for partition in (0, 1, 2, 0):
-            await metadata.propose_all([roll(metadata.image, partition=partition)])
-        await metadata.log.stop()
-        by_hand = ClusterImage()
-        for index, command in history:
-            by_hand.apply(index, decode_command(encode_command(command)))
-        again = await started(tmp_path / "metadata")
-        assert by_hand.snapshot() == again.image.snapshot() == metadata.image.snapshot()
-        await again.log.stop()
-
-    run(scenario())
+@pytest.mark.timeout(60)
+async def test_the_recorded_history_gives_the_same_image_on_every_replay(tmp_path: Path) -> None:
+    metadata = await started(tmp_path / "metadata")
+    history: list[Any] = []
+    metadata.image.subscribe(lambda index, command, result: history.append((index, command)))
+    await metadata.propose_all([register(), create(1, 3), create(2)])
+    for partition in (0, 1, 2, 0):
+        await metadata.propose_all([roll(metadata.image, partition=partition)])
+    await metadata.log.stop()
+    by_hand = ClusterImage()
+    for index, command in history:
+        by_hand.apply(index, decode_command(encode_command(command)))
+    again = await started(tmp_path / "metadata")
+    assert by_hand.snapshot() == again.image.snapshot() == metadata.image.snapshot()
+    await again.log.stop()
 
 
 WRITER = """
@@ -199,4 +179,4 @@ def assert_topics(folder: Path, answered: int) -> None:
         assert answered <= len(names) <= answered + 3
         await metadata.log.stop()
 
-    run(scenario())
+    asyncio.run(asyncio.wait_for(scenario(), 60))

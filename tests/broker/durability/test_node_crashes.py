@@ -233,6 +233,6 @@ class _History:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_crashes_lose_and_duplicate_nothing(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_crashes_lose_and_duplicate_nothing(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rollovers, "RETRY_S", RETRY_S)
-    asyncio.run(_History(tmp_path, seed).run())
+    await _History(tmp_path, seed).run()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import logging
 from pathlib import Path
@@ -36,140 +35,122 @@ async def put(wire: Wire, value: bytes, *, acks: int = -1) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])
-def test_a_rollover_is_retried_and_seals_the_segment_once(
+async def test_a_rollover_is_retried_and_seals_the_segment_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, call: str
 ) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="1")
-            assert await put(wire, b"0") == (0, 0)
-            disk.fail(call, errno.EIO, path=METADATA, times=FAILURES)
-            assert await put(wire, b"1") == (0, 1)
-            answers = [await put(wire, b"2")]
-            while answers[-1][0]:
-                assert answers[-1] == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
-                answers.append(await put(wire, b"2"))
-            assert answers[-1] == (0, 2)
-            found = await read_all(wire, "t")
-            assert found == [(0, b"0"), (1, b"1"), (2, b"2")]
-            assert check_chain(node, "t", found) == 1
-            assert node.metrics.rollovers == {"entries": 1}
-        told = [record for record in caplog.records if record.name == "walrusmq.rollovers"]
-        assert len(told) == 1, "logged once"
-
-    asyncio.run(scenario())
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        assert await put(wire, b"0") == (0, 0)
+        disk.fail(call, errno.EIO, path=METADATA, times=FAILURES)
+        assert await put(wire, b"1") == (0, 1)
+        answers = [await put(wire, b"2")]
+        while answers[-1][0]:
+            assert answers[-1] == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+            answers.append(await put(wire, b"2"))
+        assert answers[-1] == (0, 2)
+        found = await read_all(wire, "t")
+        assert found == [(0, b"0"), (1, b"1"), (2, b"2")]
+        assert check_chain(node, "t", found) == 1
+        assert node.metrics.rollovers == {"entries": 1}
+    told = [record for record in caplog.records if record.name == "walrusmq.rollovers"]
+    assert len(told) == 1, "logged once"
 
 
-def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            assert await put(wire, b"0") == (0, 0)
-            partition = node.led.by_name["t"][0]
-            disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
-            partition.stop()  # as a rollover does first; new batches wait for it to finish
-            for number in range(3):
-                wire.send(produce("t", batch_of(b"%d" % number, producer=Producer(1, 0, number))), 9)
-            await until(lambda: node.store.appends.waiting_bytes)
-            node.rollovers.begin(partition, "manual")
-            for _ in range(3):
-                part = only_partition(await wire.receive(produce("t", None), 9))
-                assert (part.error_code, part.base_offset) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
-                assert "can't open its next segment" in part.error_message
-            assert node.store.appends.waiting_bytes == 0
-            assert any("metadata log can't be written" in reason for reason in node.monitoring.readiness.reasons())
-            assert await read_all(wire, "t") == [(0, b"0")]
-            disk.heal()
-            await until(lambda: partition.is_open)
-            assert await put(wire, b"1") == (0, 1)
-            assert not node.monitoring.readiness.reasons()
-            assert check_chain(node, "t", await read_all(wire, "t")) == 1
-
-    asyncio.run(scenario())
-
-
-def test_acks_0_during_a_refused_rollover_closes_the_connection(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            assert await put(wire, b"0") == (0, 0)
-            disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
-            node.rollovers.begin(node.led.by_name["t"][0], "manual")
-            wire.send(produce("t", batch_of(b"1"), acks=0), 9)
-            assert await wire.is_closed_by_peer()
-
-    asyncio.run(scenario())
-
-
-def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="1")
-            disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
-            for number in range(2):
-                assert await put(wire, b"%d" % number) == (0, number)
-            await until(lambda: not node.led.by_name["t"][0].is_open)
-            wire.send(produce("t", batch_of(b"lost")), 9)
-            await node.stop()
-            assert not node.is_stuck
+async def test_batches_waiting_for_a_failed_rollover_get_a_storage_error(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await put(wire, b"0") == (0, 0)
+        partition = node.led.by_name["t"][0]
+        disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
+        partition.stop()  # as a rollover does first; new batches wait for it to finish
+        for number in range(3):
+            wire.send(produce("t", batch_of(b"%d" % number, producer=Producer(1, 0, number))), 9)
+        await until(lambda: node.store.appends.waiting_bytes)
+        node.rollovers.begin(partition, "manual")
+        for _ in range(3):
             part = only_partition(await wire.receive(produce("t", None), 9))
-            assert part.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            assert (part.error_code, part.base_offset) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+            assert "can't open its next segment" in part.error_message
+        assert node.store.appends.waiting_bytes == 0
+        assert any("metadata log can't be written" in reason for reason in node.monitoring.readiness.reasons())
+        assert await read_all(wire, "t") == [(0, b"0")]
         disk.heal()
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
-            assert chain_of(node, "t") == []
-            assert await put(wire, b"2") == (0, 2)
-            assert await put(wire, b"3") == (0, 3)
-            assert check_chain(node, "t", await read_all(wire, "t")) == 1
-
-    asyncio.run(scenario())
+        await until(lambda: partition.is_open)
+        assert await put(wire, b"1") == (0, 1)
+        assert not node.monitoring.readiness.reasons()
+        assert check_chain(node, "t", await read_all(wire, "t")) == 1
 
 
-def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
+async def test_acks_0_during_a_refused_rollover_closes_the_connection(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await put(wire, b"0") == (0, 0)
+        disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
+        node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        wire.send(produce("t", batch_of(b"1"), acks=0), 9)
+        assert await wire.is_closed_by_peer()
+
+
+async def test_a_failing_rollover_does_not_delay_a_stop_and_completes_after_a_restart(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        disk.fail("pwrite", errno.ENOSPC, path=METADATA, times=MUCH)
+        for number in range(2):
+            assert await put(wire, b"%d" % number) == (0, number)
+        await until(lambda: not node.led.by_name["t"][0].is_open)
+        wire.send(produce("t", batch_of(b"lost")), 9)
+        await node.stop()
+        assert not node.is_stuck
+        part = only_partition(await wire.receive(produce("t", None), 9))
+        assert part.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    disk.heal()
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
+        assert chain_of(node, "t") == []
+        assert await put(wire, b"2") == (0, 2)
+        assert await put(wire, b"3") == (0, 3)
+        assert check_chain(node, "t", await read_all(wire, "t")) == 1
+
+
+async def test_a_bug_in_a_rollover_is_logged_and_fails_only_its_partition(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await create_topic(wire, "other")
-            assert await put(wire, b"0") == (0, 0)
-            monkeypatch.setattr(rollovers, "rollover_command", lambda *_: 1 / 0)
-            with pytest.raises(ZeroDivisionError):
-                await node.rollovers.begin(node.led.by_name["t"][0], "manual")
-            assert await put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
-            assert await read_all(wire, "t") == [(0, b"0")]
-            assert only_partition(await wire.ask(produce("other", batch_of(b"x")), 9)).error_code == 0
-        (told,) = [record for record in caplog.records if record.exc_info]
-        assert "the rollover of t-0:1 failed" in told.getMessage()
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await create_topic(wire, "other")
+        assert await put(wire, b"0") == (0, 0)
+        monkeypatch.setattr(rollovers, "rollover_command", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            await node.rollovers.begin(node.led.by_name["t"][0], "manual")
+        assert await put(wire, b"1") == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+        assert await read_all(wire, "t") == [(0, b"0")]
+        assert only_partition(await wire.ask(produce("other", batch_of(b"x")), 9)).error_code == 0
+    (told,) = [record for record in caplog.records if record.exc_info]
+    assert "the rollover of t-0:1 failed" in told.getMessage()
 
 
-def test_an_unwritable_producers_file_does_not_block_rollovers(
+async def test_an_unwritable_producers_file_does_not_block_rollovers(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="1")
-            disk.fail("pwrite", errno.EIO, path=".producers", times=MUCH)
-            batches = [batch_of(b"%d" % number, producer=Producer(1, 0, number)) for number in range(6)]
-            for number, batch in enumerate(batches):
-                part = only_partition(await wire.ask(produce("t", batch), 9))
-                assert (part.error_code, part.base_offset) == (0, number)
-            await no_rollover(node)
-            assert check_chain(node, "t", await read_all(wire, "t")) == 3
-            disk.heal()
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            for number in (4, 5):
-                part = only_partition(await wire.ask(produce("t", batches[number]), 9))
-                assert (part.error_code, part.base_offset) == (0, number)
-        assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
-
-    asyncio.run(scenario())
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        disk.fail("pwrite", errno.EIO, path=".producers", times=MUCH)
+        batches = [batch_of(b"%d" % number, producer=Producer(1, 0, number)) for number in range(6)]
+        for number, batch in enumerate(batches):
+            part = only_partition(await wire.ask(produce("t", batch), 9))
+            assert (part.error_code, part.base_offset) == (0, number)
+        await no_rollover(node)
+        assert check_chain(node, "t", await read_all(wire, "t")) == 3
+        disk.heal()
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        for number in (4, 5):
+            part = only_partition(await wire.ask(produce("t", batches[number]), 9))
+            assert (part.error_code, part.base_offset) == (0, number)
+    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]

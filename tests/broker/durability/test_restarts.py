@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import shutil
 from pathlib import Path
@@ -76,15 +75,12 @@ class _Lives:
         self.sequence += 1
 
 
-def test_records_survive_twenty_clean_restarts(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        lives = _Lives()
-        for _ in range(STARTS):
-            async with running_node(tmp_path) as node:
-                await lives.live(node)
-        assert len(lives.expected[0].chain) > STARTS
-
-    asyncio.run(scenario())
+async def test_records_survive_twenty_clean_restarts(tmp_path: Path) -> None:
+    lives = _Lives()
+    for _ in range(STARTS):
+        async with running_node(tmp_path) as node:
+            await lives.live(node)
+    assert len(lives.expected[0].chain) > STARTS
 
 
 class CopiesPassForTheFolder(OsFiles):
@@ -94,44 +90,38 @@ class CopiesPassForTheFolder(OsFiles):
         return 1
 
 
-def test_records_survive_twenty_kills(tmp_path: Path) -> None:
+async def test_records_survive_twenty_kills(tmp_path: Path) -> None:
     """Each start uses a copy of a running node's folder."""
 
-    async def scenario() -> None:
-        lives = _Lives()
-        for number in range(STARTS):
-            folder = tmp_path / f"{number}"
-            async with running_node(folder, files=CopiesPassForTheFolder()) as node:
-                await lives.live(node)
-                shutil.copytree(folder, tmp_path / f"{number + 1}")
-            shutil.rmtree(folder)
-        assert len(lives.expected[0].chain) > STARTS
-
-    asyncio.run(scenario())
+    lives = _Lives()
+    for number in range(STARTS):
+        folder = tmp_path / f"{number}"
+        async with running_node(folder, files=CopiesPassForTheFolder()) as node:
+            await lives.live(node)
+            shutil.copytree(folder, tmp_path / f"{number + 1}")
+        shutil.rmtree(folder)
+    assert len(lives.expected[0].chain) > STARTS
 
 
-def test_records_survive_twenty_restarts_with_damaged_side_files(tmp_path: Path) -> None:
+async def test_records_survive_twenty_restarts_with_damaged_side_files(tmp_path: Path) -> None:
     """Each run ends in a stop, a kill or a power loss."""
 
-    async def scenario() -> None:
-        chance = random.Random(33)
-        lives = _Lives()
-        disk = CrashDisk(tmp_path, 33)
-        for _ in range(STARTS):
-            node = Node(settings(tmp_path), files=disk)
-            await node.start()
-            await lives.live(node)
-            end = chance.choice(["stop", "kill", "power"])
-            if end != "stop":
-                disk.power_off()
-            await node.stop()
-            if end == "kill":
-                disk.restart_process()
-            elif end == "power":
-                disk.power_on()
-            damage(disk, tmp_path, chance)
-
-    asyncio.run(scenario())
+    chance = random.Random(33)
+    lives = _Lives()
+    disk = CrashDisk(tmp_path, 33)
+    for _ in range(STARTS):
+        node = Node(settings(tmp_path), files=disk)
+        await node.start()
+        await lives.live(node)
+        end = chance.choice(["stop", "kill", "power"])
+        if end != "stop":
+            disk.power_off()
+        await node.stop()
+        if end == "kill":
+            disk.restart_process()
+        elif end == "power":
+            disk.power_on()
+        damage(disk, tmp_path, chance)
 
 
 def damage(disk: CrashDisk, folder: Path, chance: random.Random) -> None:
@@ -171,84 +161,75 @@ async def fetch_at_epoch(wire: Wire, epoch: int) -> int:
 
 
 @pytest.mark.parametrize("fsync", ["never", "interval"])
-def test_an_unclean_start_without_syncs_seals_what_it_recovered_and_raises_the_epoch(
+async def test_an_unclean_start_without_syncs_seals_what_it_recovered_and_raises_the_epoch(
     tmp_path: Path, fsync: str
 ) -> None:
     """Acknowledged entries may be gone: consumers can tell by the new epoch."""
 
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path, fsync=fsync), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            for number in range(3):
-                await wire.ask(produce("t", batch_of(b"%d" % number)), 9)
-            assert await fetch_at_epoch(wire, 0) == 0
-        disk.power_off()
-        await node.stop()
-        disk.restart_process()
-        for start in range(3):  # the second and third are clean, and change nothing
-            async with running_node(tmp_path, files=disk, fsync=fsync) as node, await Wire.to(node) as wire:
-                await no_rollover(node)
-                assert chain_of(node, "t")[0][:3] == (1, 0, 3)
-                assert len(chain_of(node, "t")) == 1
-                assert node.metrics.rollovers == ({} if start else {"recovery": 1})
-                assert await fetch_at_epoch(wire, 0) == ErrorCode.FENCED_LEADER_EPOCH
-                assert await fetch_at_epoch(wire, 1) == 0
-                assert await end_of_epoch(wire, 0) == (0, 3)
-                assert [value for _, value in await read_all(wire, "t")][:3] == [b"0", b"1", b"2"]
-                part = only_partition(await wire.ask(produce("t", batch_of(b"more")), 9))
-                assert (part.error_code, part.base_offset) == (0, 3 + start)
-                assert await end_of_epoch(wire, 1) == (1, 4 + start)
-
-    asyncio.run(scenario())
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path, fsync=fsync), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        for number in range(3):
+            await wire.ask(produce("t", batch_of(b"%d" % number)), 9)
+        assert await fetch_at_epoch(wire, 0) == 0
+    disk.power_off()
+    await node.stop()
+    disk.restart_process()
+    for start in range(3):  # the second and third are clean, and change nothing
+        async with running_node(tmp_path, files=disk, fsync=fsync) as node, await Wire.to(node) as wire:
+            await no_rollover(node)
+            assert chain_of(node, "t")[0][:3] == (1, 0, 3)
+            assert len(chain_of(node, "t")) == 1
+            assert node.metrics.rollovers == ({} if start else {"recovery": 1})
+            assert await fetch_at_epoch(wire, 0) == ErrorCode.FENCED_LEADER_EPOCH
+            assert await fetch_at_epoch(wire, 1) == 0
+            assert await end_of_epoch(wire, 0) == (0, 3)
+            assert [value for _, value in await read_all(wire, "t")][:3] == [b"0", b"1", b"2"]
+            part = only_partition(await wire.ask(produce("t", batch_of(b"more")), 9))
+            assert (part.error_code, part.base_offset) == (0, 3 + start)
+            assert await end_of_epoch(wire, 1) == (1, 4 + start)
 
 
-def test_an_unclean_start_with_syncs_keeps_segment_and_epoch(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await wire.ask(produce("t", batch_of(b"0")), 9)
-        disk.power_off()
-        await node.stop()
-        disk.power_on()
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            assert chain_of(node, "t") == []
-            assert await fetch_at_epoch(wire, 0) == 0
-            assert await read_all(wire, "t") == [(0, b"0")]
-
-    asyncio.run(scenario())
+async def test_an_unclean_start_with_syncs_keeps_segment_and_epoch(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", batch_of(b"0")), 9)
+    disk.power_off()
+    await node.stop()
+    disk.power_on()
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        assert chain_of(node, "t") == []
+        assert await fetch_at_epoch(wire, 0) == 0
+        assert await read_all(wire, "t") == [(0, b"0")]
 
 
-def test_producers_wait_for_the_recovery_rollover_after_an_unclean_start(tmp_path: Path) -> None:
+async def test_producers_wait_for_the_recovery_rollover_after_an_unclean_start(tmp_path: Path) -> None:
     """Batches that arrive before the rollover is recorded go into the next segment."""
 
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path, fsync="never"), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await wire.ask(produce("t", batch_of(b"0")), 9)
-        disk.power_off()
-        await node.stop()
-        disk.restart_process()
-        node = Node(settings(tmp_path, fsync="never"), files=disk)
-        await node.start()
-        try:
-            with disk.held("pwrite"):
-                async with await Wire.to(node) as wire:
-                    wire.send(produce("t", batch_of(b"1")), 9)
-                    await until(lambda: node.store.appends.waiting_bytes)
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path, fsync="never"), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", batch_of(b"0")), 9)
+    disk.power_off()
+    await node.stop()
+    disk.restart_process()
+    node = Node(settings(tmp_path, fsync="never"), files=disk)
+    await node.start()
+    try:
+        with disk.held("pwrite"):
             async with await Wire.to(node) as wire:
-                await until(lambda: node.led.by_name["t"][0].log_end_offset == 2)
-                assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
-                assert check_chain(node, "t", await read_all(wire, "t")) == 1
-        finally:
-            await node.stop()
-
-    asyncio.run(scenario())
+                wire.send(produce("t", batch_of(b"1")), 9)
+                await until(lambda: node.store.appends.waiting_bytes)
+        async with await Wire.to(node) as wire:
+            await until(lambda: node.led.by_name["t"][0].log_end_offset == 2)
+            assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
+            assert check_chain(node, "t", await read_all(wire, "t")) == 1
+    finally:
+        await node.stop()

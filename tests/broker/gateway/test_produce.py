@@ -27,8 +27,6 @@ from walrusmq.runtime.clock import SystemClock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
 
-pytestmark = pytest.mark.asyncio
-
 VERSION = 8
 STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT
 

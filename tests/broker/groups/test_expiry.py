@@ -145,43 +145,37 @@ def test_a_group_with_a_pending_member_does_not_expire(tmp_path: Path) -> None:
     run(tmp_path, scenario)
 
 
-def test_the_expiry_check_runs_periodically(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        given = {"offsets_retention_check_interval_ms": 5}
-        async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            for _ in range(2):
-                assert await commit(wire, "g", 1, version=WITH_RETENTION, retention_time_ms=0) == 0
-                await until(lambda: not node.coordinator.committed.of("g"))
-                assert await committed(wire, "g") == (-1, "")
-
-    asyncio.run(scenario())
+async def test_the_expiry_check_runs_periodically(tmp_path: Path) -> None:
+    given = {"offsets_retention_check_interval_ms": 5}
+    async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        for _ in range(2):
+            assert await commit(wire, "g", 1, version=WITH_RETENTION, retention_time_ms=0) == 0
+            await until(lambda: not node.coordinator.committed.of("g"))
+            assert await committed(wire, "g") == (-1, "")
 
 
-def test_a_new_commit_survives_the_concurrent_expiry_of_the_old_offset(tmp_path: Path) -> None:
+async def test_a_new_commit_survives_the_concurrent_expiry_of_the_old_offset(tmp_path: Path) -> None:
     """The tombstone of the old offset is never written after the new commit."""
 
-    async def scenario() -> None:
-        disk, clock = CrashDisk(tmp_path), MovedClock()
-        given = {"files": disk, "clock": clock, "offsets_retention_minutes": RETENTION_MINUTES}
-        async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            assert await commit(wire, "g", 1) == 0
-            clock.ms += RETENTION_MS
-            request = commit_request("g", 2)
-            with disk.held("fdatasync"):
-                end_before = ends(node)
-                wire.send(request, 9)
-                await until(lambda: ends(node) == end_before + 1)
-                expiring = asyncio.create_task(node.coordinator.expire_offsets())
-                await asyncio.sleep(0)
-            assert (await wire.receive(request, 9)).topics[0].partitions[0].error_code == 0
-            await expiring
-            assert await committed(wire, "g") == (2, "")
-
-    asyncio.run(scenario())
+    disk, clock = CrashDisk(tmp_path), MovedClock()
+    given = {"files": disk, "clock": clock, "offsets_retention_minutes": RETENTION_MINUTES}
+    async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 1) == 0
+        clock.ms += RETENTION_MS
+        request = commit_request("g", 2)
+        with disk.held("fdatasync"):
+            end_before = ends(node)
+            wire.send(request, 9)
+            await until(lambda: ends(node) == end_before + 1)
+            expiring = asyncio.create_task(node.coordinator.expire_offsets())
+            await asyncio.sleep(0)
+        assert (await wire.receive(request, 9)).topics[0].partitions[0].error_code == 0
+        await expiring
+        assert await committed(wire, "g") == (2, "")
 
 
 def ends(node: Node) -> int:

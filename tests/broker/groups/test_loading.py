@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from pathlib import Path
 
@@ -68,74 +67,67 @@ async def refusals(wire: Wire, group: str) -> dict[str, int]:
     }
 
 
-def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with (
-            running_node(tmp_path, offsets_topic_num_partitions=1, offsets_commit_timeout_ms=60_000) as node,
-            await Wire.to(node) as wire,
-        ):
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            await fill(node, GROUPS)
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            answered = 0
-            while node.coordinator.is_loading:
-                await wire.ask(ApiVersionsRequest(), 0)
-                answered += 1
-            assert answered >= ANSWERED_MEANWHILE
-            for number in (0, GROUPS - 1):
-                assert await committed(wire, f"g{number}") == (number, "")
-
-    asyncio.run(scenario())
+async def test_other_requests_are_served_during_a_long_load(tmp_path: Path) -> None:
+    async with (
+        running_node(tmp_path, offsets_topic_num_partitions=1, offsets_commit_timeout_ms=60_000) as node,
+        await Wire.to(node) as wire,
+    ):
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        await fill(node, GROUPS)
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        answered = 0
+        while node.coordinator.is_loading:
+            await wire.ask(ApiVersionsRequest(), 0)
+            answered += 1
+        assert answered >= ANSWERED_MEANWHILE
+        for number in (0, GROUPS - 1):
+            assert await committed(wire, f"g{number}") == (number, "")
 
 
-def test_group_requests_get_load_in_progress_during_the_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        monkeypatch.setattr(coordinator_module, "LOAD_AGAIN_S", 0.01)
-        monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 0.01)
-        disk = CrashDisk(tmp_path)
-        async with (
-            running_node(tmp_path, files=disk, offsets_topic_num_partitions=1) as node,
-            await Wire.to(node) as wire,
-        ):
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            member = await stable_member(wire, "g")
-            assert await commit(wire, "simple", 7) == 0
-        disk.fail("pread", errno.EIO, path="/topics/", times=1_000_000)
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            for group in ("g", "another"):
-                answers = await refusals(wire, group)
-                assert answers.pop("heartbeat") == 0, "a member that sends heartbeats stays in its group"
-                assert answers == dict.fromkeys(answers, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-            assert node.coordinator.is_loading
-            disk.heal()
-            monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 60)
-            assert await commit(wire, "patient", 1) == 0, "a commit waits for the load"
-            await loaded(node)
-            assert await member.heartbeat(wire) == 0
-            assert await committed(wire, "simple") == (7, "")
-            assert (await wire.ask(ListGroupsRequest(), 4)).error_code == 0
-            assert await StaticMember("another", "m", 1).heartbeat(wire) == ErrorCode.UNKNOWN_MEMBER_ID
-
-    asyncio.run(scenario())
+async def test_group_requests_get_load_in_progress_during_the_load(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinator_module, "LOAD_AGAIN_S", 0.01)
+    monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 0.01)
+    disk = CrashDisk(tmp_path)
+    async with (
+        running_node(tmp_path, files=disk, offsets_topic_num_partitions=1) as node,
+        await Wire.to(node) as wire,
+    ):
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        member = await stable_member(wire, "g")
+        assert await commit(wire, "simple", 7) == 0
+    disk.fail("pread", errno.EIO, path="/topics/", times=1_000_000)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        for group in ("g", "another"):
+            answers = await refusals(wire, group)
+            assert answers.pop("heartbeat") == 0, "a member that sends heartbeats stays in its group"
+            assert answers == dict.fromkeys(answers, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+        assert node.coordinator.is_loading
+        disk.heal()
+        monkeypatch.setattr(coordinator_module, "LOAD_WAIT_S", 60)
+        assert await commit(wire, "patient", 1) == 0, "a commit waits for the load"
+        await loaded(node)
+        assert await member.heartbeat(wire) == 0
+        assert await committed(wire, "simple") == (7, "")
+        assert (await wire.ask(ListGroupsRequest(), 4)).error_code == 0
+        assert await StaticMember("another", "m", 1).heartbeat(wire) == ErrorCode.UNKNOWN_MEMBER_ID
 
 
 @pytest.mark.parametrize("partitions", [1, 7, 53])
-def test_groups_are_reloaded_with_any_number_of_partitions(tmp_path: Path, partitions: int) -> None:
+async def test_groups_are_reloaded_with_any_number_of_partitions(tmp_path: Path, partitions: int) -> None:
     groups = ["", "g", "a-rather-long-name" * 5, "\u00e4\U0001f600", *(f"group-{number}" for number in range(30))]
 
-    async def scenario() -> None:
-        async with running_node(tmp_path, offsets_topic_num_partitions=partitions) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            for offset, group in enumerate(groups):
-                assert await commit(wire, group, offset) == 0
-        # changing the setting has no effect: the topic keeps the partitions it was created with
-        async with running_node(tmp_path, offsets_topic_num_partitions=2) as node, await Wire.to(node) as wire:
-            await loaded(node)
-            assert len(node.image.topics_by_name["__consumer_offsets"].partitions) == partitions
-            for offset, group in enumerate(groups):
-                assert await committed(wire, group) == (offset, "")
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path, offsets_topic_num_partitions=partitions) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        for offset, group in enumerate(groups):
+            assert await commit(wire, group, offset) == 0
+    # changing the setting has no effect: the topic keeps the partitions it was created with
+    async with running_node(tmp_path, offsets_topic_num_partitions=2) as node, await Wire.to(node) as wire:
+        await loaded(node)
+        assert len(node.image.topics_by_name["__consumer_offsets"].partitions) == partitions
+        for offset, group in enumerate(groups):
+            assert await committed(wire, group) == (offset, "")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -40,29 +39,26 @@ def memory(node: Node) -> GroupsMemory:
         pytest.param(lambda group_id: join(group_id), id="ids that nobody joins with"),
     ],
 )
-def test_one_client_gets_half_of_the_memory_for_its_groups(
+async def test_one_client_gets_half_of_the_memory_for_its_groups(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, ask: Callable[[str], JoinGroupRequest]
 ) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, max_groups_bytes=LIMIT_BYTES) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            member = await stable_member(wire, "first")
-            codes = set()
-            while ErrorCode.GROUP_MAX_SIZE_REACHED not in codes:
-                codes.add((await wire.ask(ask(f"group {len(node.coordinator.groups())}"), JOIN_VERSION)).error_code)
-            assert LIMIT_BYTES * 0.45 < memory(node).used <= LIMIT_BYTES / 2
-            told = [line.getMessage() for line in caplog.records if line.name == "walrusmq.groups"]
-            assert told == [
-                "refusing new groups, members and offsets from /127.0.0.1: it holds 0 MB of the 0 MB in use, and"
-                " max.groups.bytes is 1 MB"
-            ]
-            assert await member.heartbeat(wire) == 0, "existing members stay"
-            assert memory(node).has_room("/another", 100_000)
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path, max_groups_bytes=LIMIT_BYTES) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        member = await stable_member(wire, "first")
+        codes = set()
+        while ErrorCode.GROUP_MAX_SIZE_REACHED not in codes:
+            codes.add((await wire.ask(ask(f"group {len(node.coordinator.groups())}"), JOIN_VERSION)).error_code)
+        assert LIMIT_BYTES * 0.45 < memory(node).used <= LIMIT_BYTES / 2
+        told = [line.getMessage() for line in caplog.records if line.name == "walrusmq.groups"]
+        assert told == [
+            "refusing new groups, members and offsets from /127.0.0.1: it holds 0 MB of the 0 MB in use, and"
+            " max.groups.bytes is 1 MB"
+        ]
+        assert await member.heartbeat(wire) == 0, "existing members stay"
+        assert memory(node).has_room("/another", 100_000)
 
 
-def test_groups_still_form_after_a_client_fills_its_share_with_offsets(tmp_path: Path) -> None:
+async def test_groups_still_form_after_a_client_fills_its_share_with_offsets(tmp_path: Path) -> None:
     async def check_groups_form(wire: Wire, group_id: str) -> None:
         member = await stable_member(wire, group_id)
         who = {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
@@ -88,41 +84,35 @@ def test_groups_still_form_after_a_client_fills_its_share_with_offsets(tmp_path:
             assert await committed(wire, f"g{count - 1}") == (count - 1, "x" * 1000)
             await check_groups_form(wire, "newer")
 
-    asyncio.run(scenario())
+    await scenario()
 
 
-def test_a_member_that_grows_too_large_is_refused_and_one_that_shrinks_is_not(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, max_groups_bytes=LIMIT_BYTES) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            member_id = (await wire.ask(join("g", bytes(400_000), group_instance_id="i"), JOIN_VERSION)).member_id
-            for size, code in ((600_000, ErrorCode.GROUP_MAX_SIZE_REACHED), (450_000, 0), (10, 0)):
-                request = join("g", bytes(size), member_id=member_id, group_instance_id="i")
-                assert (await wire.ask(request, JOIN_VERSION)).error_code == code
-            assert memory(node).used < 10_000
-
-    asyncio.run(scenario())
+async def test_a_member_that_grows_too_large_is_refused_and_one_that_shrinks_is_not(tmp_path: Path) -> None:
+    async with running_node(tmp_path, max_groups_bytes=LIMIT_BYTES) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        member_id = (await wire.ask(join("g", bytes(400_000), group_instance_id="i"), JOIN_VERSION)).member_id
+        for size, code in ((600_000, ErrorCode.GROUP_MAX_SIZE_REACHED), (450_000, 0), (10, 0)):
+            request = join("g", bytes(size), member_id=member_id, group_instance_id="i")
+            assert (await wire.ask(request, JOIN_VERSION)).error_code == code
+        assert memory(node).used < 10_000
 
 
-def test_deleting_groups_frees_their_memory(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            assert memory(node).used == 0
-            pending = await wire.ask(join("pending"), JOIN_VERSION)
-            await stable_member(wire, "stable", metadata=bytes(5000))
-            assert await commit(wire, "simple", 1, metadata="x" * 1000) == 0
-            assert memory(node).used > 6000
-            for group_id, member_id, instance_id in (("pending", pending.member_id, None), ("stable", "", "i")):
-                identity = MemberIdentity(member_id=member_id, group_instance_id=instance_id)
-                left = await wire.ask(LeaveGroupRequest(group_id=group_id, members=[identity]), 3)
-                assert left.members[0].error_code == 0
-            deleted = await wire.ask(DeleteGroupsRequest(groups_names=["pending", "stable", "simple"]), 1)
-            assert [result.error_code for result in deleted.results] == [0, 0, 0]
-            assert memory(node).used == 0
-
-    asyncio.run(scenario())
+async def test_deleting_groups_frees_their_memory(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert memory(node).used == 0
+        pending = await wire.ask(join("pending"), JOIN_VERSION)
+        await stable_member(wire, "stable", metadata=bytes(5000))
+        assert await commit(wire, "simple", 1, metadata="x" * 1000) == 0
+        assert memory(node).used > 6000
+        for group_id, member_id, instance_id in (("pending", pending.member_id, None), ("stable", "", "i")):
+            identity = MemberIdentity(member_id=member_id, group_instance_id=instance_id)
+            left = await wire.ask(LeaveGroupRequest(group_id=group_id, members=[identity]), 3)
+            assert left.members[0].error_code == 0
+        deleted = await wire.ask(DeleteGroupsRequest(groups_names=["pending", "stable", "simple"]), 1)
+        assert [result.error_code for result in deleted.results] == [0, 0, 0]
+        assert memory(node).used == 0
 
 
 def test_the_out_of_memory_warning_repeats_only_after_memory_was_freed(caplog: pytest.LogCaptureFixture) -> None:

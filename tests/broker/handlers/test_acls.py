@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -110,14 +109,13 @@ def with_unknown(field: str) -> list[Any]:
         "permission_type",
     ],
 )
-def test_a_type_or_operation_that_is_unknown_closes_the_connection(tmp_path: Path, field: str, version: int) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            requests = with_unknown(field)
-            assert requests
-            for request in requests:
-                async with await Wire.to(node) as wire:
-                    wire.send(request, version)
-                    assert await wire.is_closed_by_peer()
-
-    asyncio.run(scenario())
+async def test_a_type_or_operation_that_is_unknown_closes_the_connection(
+    tmp_path: Path, field: str, version: int
+) -> None:
+    async with running_node(tmp_path) as node:
+        requests = with_unknown(field)
+        assert requests
+        for request in requests:
+            async with await Wire.to(node) as wire:
+                wire.send(request, version)
+                assert await wire.is_closed_by_peer()

@@ -81,170 +81,142 @@ async def put(wire: Wire, size_bytes: int) -> int:
     return code
 
 
-def test_a_topic_config_change_applies_at_once_and_survives_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            assert await alter(wire, change(TOPIC, "t", max_message_bytes="1000")) == [0]
-            assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert (await shown(wire, TOPIC, "t", "max.message.bytes"))[:2] == ("1000", TOPIC_SOURCE)
-            assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
-            assert await alter(wire, change(TOPIC, "t", max_message_bytes=None)) == [0]
-            assert await put(wire, 2000) == 0
-
-    asyncio.run(scenario())
+async def test_a_topic_config_change_applies_at_once_and_survives_a_restart(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        assert await alter(wire, change(TOPIC, "t", max_message_bytes="1000")) == [0]
+        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert (await shown(wire, TOPIC, "t", "max.message.bytes"))[:2] == ("1000", TOPIC_SOURCE)
+        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert await alter(wire, change(TOPIC, "t", max_message_bytes=None)) == [0]
+        assert await put(wire, 2000) == 0
 
 
-def test_a_node_config_change_applies_to_topics_without_an_override_and_survives_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await create_topic(wire, "own", max_message_bytes="5000")
-            assert await alter(wire, change(NODE, "1", message_max_bytes="1000")) == [0]
-            assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
-            assert node.led.find("own", 0, -1).config.max_message_bytes == 5000
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
-            levels: Shown = [("1000", NODE_SOURCE), ("1048588", DEFAULT_SOURCE)]
-            assert await shown(wire, NODE, "1", "message.max.bytes") == ("1000", NODE_SOURCE, levels)
-            assert await shown(wire, TOPIC, "t", "max.message.bytes") == ("1000", NODE_SOURCE, levels)
-
-    asyncio.run(scenario())
-
-
-def test_a_node_value_overrides_the_cluster_value_which_overrides_the_startup_value(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, log_retention_ms="1000") as node, await Wire.to(node) as wire:
-            everywhere = change(NODE, "", log_retention_ms="2000")
-            assert await alter(wire, everywhere, change(NODE, "1", log_retention_ms="3000")) == [0, 0]
-            assert node.settings.log_retention_ms == 3000
-            levels: Shown = [("3000", 2), ("2000", 3), ("1000", 4), ("604800000", 5)]
-            assert await shown(wire, NODE, "1", "log.retention.ms") == ("3000", NODE_SOURCE, levels)
-            assert await shown(wire, NODE, "", "log.retention.ms") == ("2000", ALL_NODES_SOURCE, [("2000", 3)])
-            assert await alter(wire, change(NODE, "1", log_retention_ms=None)) == [0]
-            assert node.settings.log_retention_ms == 2000
-            assert await alter(wire, change(NODE, "", log_retention_ms=None)) == [0]
-            assert node.settings.log_retention_ms == 1000
-
-    asyncio.run(scenario())
+async def test_a_node_config_change_applies_to_topics_without_an_override_and_survives_a_restart(
+    tmp_path: Path,
+) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await create_topic(wire, "own", max_message_bytes="5000")
+        assert await alter(wire, change(NODE, "1", message_max_bytes="1000")) == [0]
+        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        assert node.led.find("own", 0, -1).config.max_message_bytes == 5000
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert await put(wire, 2000) == ErrorCode.MESSAGE_TOO_LARGE
+        levels: Shown = [("1000", NODE_SOURCE), ("1048588", DEFAULT_SOURCE)]
+        assert await shown(wire, NODE, "1", "message.max.bytes") == ("1000", NODE_SOURCE, levels)
+        assert await shown(wire, TOPIC, "t", "max.message.bytes") == ("1000", NODE_SOURCE, levels)
 
 
-def test_a_change_reaches_the_listener_and_keeps_the_startup_value(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert await alter(wire, change(NODE, "1", max_connections="7", log_roll_ms="9")) == [0]
-            assert node.listener.limits.connections == 7
-            assert node.settings.value_at_start("max.connections") == 10_000
-
-    asyncio.run(scenario())
-
-
-def test_each_resource_is_changed_atomically_and_independently(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await create_topic(wire, "u")
-            codes = await alter(
-                wire,
-                change(TOPIC, "t", segment_ms="7000", retention_ms="x"),
-                change(TOPIC, "none", segment_ms="7000"),
-                change(TOPIC, "u", segment_ms="7000"),
-            )
-            assert codes == [ErrorCode.INVALID_CONFIG, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, 0]
-            assert node.image.topics_by_name["t"].configs == {}
-            assert node.image.topics_by_name["u"].configs == {"segment.ms": "7000"}
-
-    asyncio.run(scenario())
+async def test_a_node_value_overrides_the_cluster_value_which_overrides_the_startup_value(tmp_path: Path) -> None:
+    async with running_node(tmp_path, log_retention_ms="1000") as node, await Wire.to(node) as wire:
+        everywhere = change(NODE, "", log_retention_ms="2000")
+        assert await alter(wire, everywhere, change(NODE, "1", log_retention_ms="3000")) == [0, 0]
+        assert node.settings.log_retention_ms == 3000
+        levels: Shown = [("3000", 2), ("2000", 3), ("1000", 4), ("604800000", 5)]
+        assert await shown(wire, NODE, "1", "log.retention.ms") == ("3000", NODE_SOURCE, levels)
+        assert await shown(wire, NODE, "", "log.retention.ms") == ("2000", ALL_NODES_SOURCE, [("2000", 3)])
+        assert await alter(wire, change(NODE, "1", log_retention_ms=None)) == [0]
+        assert node.settings.log_retention_ms == 2000
+        assert await alter(wire, change(NODE, "", log_retention_ms=None)) == [0]
+        assert node.settings.log_retention_ms == 1000
 
 
-def test_a_resource_that_is_named_twice_is_refused_both_times(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            one = change(TOPIC, "t", segment_ms="7000")
-            assert await alter(wire, one, one) == [ErrorCode.INVALID_REQUEST] * 2
-            assert node.image.topics_by_name["t"].configs == {}
-
-    asyncio.run(scenario())
+async def test_a_change_reaches_the_listener_and_keeps_the_startup_value(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert await alter(wire, change(NODE, "1", max_connections="7", log_roll_ms="9")) == [0]
+        assert node.listener.limits.connections == 7
+        assert node.settings.value_at_start("max.connections") == 10_000
 
 
-def test_validate_only_says_what_would_happen_and_changes_nothing(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            index = node.image.applied_index
-            good, bad = change(TOPIC, "t", segment_ms="7000"), change(NODE, "", log_roll_ms="x")
-            assert await alter(wire, good, bad, validate_only=True) == [0, ErrorCode.INVALID_REQUEST]
-            assert node.image.applied_index == index
+async def test_each_resource_is_changed_atomically_and_independently(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await create_topic(wire, "u")
+        codes = await alter(
+            wire,
+            change(TOPIC, "t", segment_ms="7000", retention_ms="x"),
+            change(TOPIC, "none", segment_ms="7000"),
+            change(TOPIC, "u", segment_ms="7000"),
+        )
+        assert codes == [ErrorCode.INVALID_CONFIG, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, 0]
+        assert node.image.topics_by_name["t"].configs == {}
+        assert node.image.topics_by_name["u"].configs == {"segment.ms": "7000"}
 
-    asyncio.run(scenario())
+
+async def test_a_resource_that_is_named_twice_is_refused_both_times(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        one = change(TOPIC, "t", segment_ms="7000")
+        assert await alter(wire, one, one) == [ErrorCode.INVALID_REQUEST] * 2
+        assert node.image.topics_by_name["t"].configs == {}
 
 
-def test_alter_configs_replaces_all_existing_values(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", retention_ms="5000", segment_ms="6000")
-            assert await replace(wire, TOPIC, "t", segment_ms="7000", flush_ms="8") == 0
-            assert node.image.topics_by_name["t"].configs == {"segment.ms": "7000", "flush.ms": "8"}
-            assert await replace(wire, TOPIC, "t", segment_ms="x") == ErrorCode.INVALID_CONFIG
-            assert await replace(wire, TOPIC, "t", segment_ms=None) == ErrorCode.INVALID_REQUEST
-            assert await replace(wire, TOPIC, "t") == 0
-            assert node.image.topics_by_name["t"].configs == {}
-            assert await replace(wire, NODE, "", log_roll_ms="7000") == 0
-            assert await replace(wire, NODE, "") == 0
-            assert node.image.node_configs == {}
+async def test_validate_only_says_what_would_happen_and_changes_nothing(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        index = node.image.applied_index
+        good, bad = change(TOPIC, "t", segment_ms="7000"), change(NODE, "", log_roll_ms="x")
+        assert await alter(wire, good, bad, validate_only=True) == [0, ErrorCode.INVALID_REQUEST]
+        assert node.image.applied_index == index
 
-    asyncio.run(scenario())
+
+async def test_alter_configs_replaces_all_existing_values(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", retention_ms="5000", segment_ms="6000")
+        assert await replace(wire, TOPIC, "t", segment_ms="7000", flush_ms="8") == 0
+        assert node.image.topics_by_name["t"].configs == {"segment.ms": "7000", "flush.ms": "8"}
+        assert await replace(wire, TOPIC, "t", segment_ms="x") == ErrorCode.INVALID_CONFIG
+        assert await replace(wire, TOPIC, "t", segment_ms=None) == ErrorCode.INVALID_REQUEST
+        assert await replace(wire, TOPIC, "t") == 0
+        assert node.image.topics_by_name["t"].configs == {}
+        assert await replace(wire, NODE, "", log_roll_ms="7000") == 0
+        assert await replace(wire, NODE, "") == 0
+        assert node.image.node_configs == {}
 
 
 @pytest.mark.parametrize(("kind", "name", "config"), [(TOPIC, "t", "cleanup.policy"), (NODE, "", "log.cleanup.policy")])
-def test_concurrent_appends_to_a_list_are_both_kept(tmp_path: Path, kind: int, name: str, config: str) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
-            await create_topic(one, "t")
-            for _ in range(20):
-                assert await alter(one, change(kind, name, **{config.replace(".", "_"): ""})) == [0]
-                both = append_word(one, kind, name, config, "compact"), append_word(other, kind, name, config, "delete")
-                assert await asyncio.gather(*both) == [0, 0]
-                value, _, _ = await shown(one, kind, name, config)
-                assert value is not None
-                assert set(value.split(",")) == {"compact", "delete"}
-
-    asyncio.run(scenario())
+async def test_concurrent_appends_to_a_list_are_both_kept(tmp_path: Path, kind: int, name: str, config: str) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
+        await create_topic(one, "t")
+        for _ in range(20):
+            assert await alter(one, change(kind, name, **{config.replace(".", "_"): ""})) == [0]
+            both = append_word(one, kind, name, config, "compact"), append_word(other, kind, name, config, "delete")
+            assert await asyncio.gather(*both) == [0, 0]
+            value, _, _ = await shown(one, kind, name, config)
+            assert value is not None
+            assert set(value.split(",")) == {"compact", "delete"}
 
 
-def test_a_timed_out_change_is_applied_before_the_next_one(
+async def test_a_timed_out_change_is_applied_before_the_next_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The change may still take effect, so the next one must build on it."""
     monkeypatch.setattr(alter_configs, "PROPOSAL_TIMEOUT_MS", 10)
 
-    async def scenario() -> None:
-        node = FakeNode()
-        topic = CreateTopic(topic_id=b"t" * 16, name="t", partitions=[NewPartition(assigned=[1])])
-        node.apply(topic)
-        node.hold = asyncio.Event()
+    node = FakeNode()
+    topic = CreateTopic(topic_id=b"t" * 16, name="t", partitions=[NewPartition(assigned=[1])])
+    node.apply(topic)
+    node.hold = asyncio.Event()
 
-        def append(word: str) -> single.IncrementalAlterConfigsRequest:
-            config_change = single.AlterableConfig(name="cleanup.policy", config_operation=Operation.APPEND, value=word)
-            resource = single.AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[config_change])
-            return single.IncrementalAlterConfigsRequest(resources=[resource])
+    def append(word: str) -> single.IncrementalAlterConfigsRequest:
+        config_change = single.AlterableConfig(name="cleanup.policy", config_operation=Operation.APPEND, value=word)
+        resource = single.AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[config_change])
+        return single.IncrementalAlterConfigsRequest(resources=[resource])
 
-        context: Any = FakeContext(node, 1)
-        late = await incremental_alter_configs(append("compact"), context)
-        assert late.responses[0].error_code == ErrorCode.REQUEST_TIMED_OUT
-        monkeypatch.setattr(alter_configs, "PROPOSAL_TIMEOUT_MS", 30_000)
-        following = asyncio.ensure_future(incremental_alter_configs(append("delete"), context))
-        for _ in range(10):
-            await asyncio.sleep(0)
-        assert len(node.proposed) == 1, "the second isn't planned yet"
-        node.hold.set()
-        assert (await following).responses[0].error_code == 0
-        assert node.image.topics_by_name["t"].configs == {"cleanup.policy": "delete,compact"}
-        assert len(node.proposed) == 2
-
-    asyncio.run(scenario())
+    context: Any = FakeContext(node, 1)
+    late = await incremental_alter_configs(append("compact"), context)
+    assert late.responses[0].error_code == ErrorCode.REQUEST_TIMED_OUT
+    monkeypatch.setattr(alter_configs, "PROPOSAL_TIMEOUT_MS", 30_000)
+    following = asyncio.ensure_future(incremental_alter_configs(append("delete"), context))
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert len(node.proposed) == 1, "the second isn't planned yet"
+    node.hold.set()
+    assert (await following).responses[0].error_code == 0
+    assert node.image.topics_by_name["t"].configs == {"cleanup.policy": "delete,compact"}
+    assert len(node.proposed) == 2
 
 
 @pytest.mark.parametrize(
@@ -270,21 +242,18 @@ def test_a_timed_out_change_is_applied_before_the_next_one(
         ("segment.rotation", "off"),
     ],
 )
-def test_a_setting_has_the_same_effect_at_run_time_as_at_startup(tmp_path: Path, name: str, value: str) -> None:
+async def test_a_setting_has_the_same_effect_at_run_time_as_at_startup(tmp_path: Path, name: str, value: str) -> None:
     """Covers every setting that provides a default for topics."""
     policy = {"log.cleanup.policy": "compact,delete"} if "cleaner" in name else {}
     from_start = Settings.load({"log.segment.delete.delay.ms": "0", **policy, name: value})
 
-    async def scenario() -> None:
-        given = {each.replace(".", "_"): text for each, text in policy.items()}
-        async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            before = log_config({}, node.settings)
-            assert await alter(wire, change(NODE, "1", **{name.replace(".", "_"): value})) == [0]
-            assert before != log_config({}, node.settings) == log_config({}, from_start)
-            assert node.led.find("t", 0, -1).config == log_config({}, from_start)
-
-    asyncio.run(scenario())
+    given = {each.replace(".", "_"): text for each, text in policy.items()}
+    async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        before = log_config({}, node.settings)
+        assert await alter(wire, change(NODE, "1", **{name.replace(".", "_"): value})) == [0]
+        assert before != log_config({}, node.settings) == log_config({}, from_start)
+        assert node.led.find("t", 0, -1).config == log_config({}, from_start)
 
 
 def test_every_topic_default_can_be_changed_at_run_time() -> None:
@@ -292,25 +261,22 @@ def test_every_topic_default_can_be_changed_at_run_time() -> None:
     assert of_topics <= {name for name, setting in SETTINGS.items() if setting.is_changeable}
 
 
-def test_the_producer_id_expiration_can_be_changed_at_run_time(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = MovedClock()
-        async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
+async def test_the_producer_id_expiration_can_be_changed_at_run_time(tmp_path: Path) -> None:
+    clock = MovedClock()
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
 
-            async def send(sequence: int) -> int:
-                request = produce("t", batch_of(b"x", producer=Producer(7, 0, sequence)))
-                code: int = only_partition(await wire.ask(request, 9)).error_code
-                return code
+        async def send(sequence: int) -> int:
+            request = produce("t", batch_of(b"x", producer=Producer(7, 0, sequence)))
+            code: int = only_partition(await wire.ask(request, 9)).error_code
+            return code
 
-            assert await send(0) == 0
-            clock.ms += 5000
-            assert await send(9) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-            assert await alter(wire, change(NODE, "", producer_id_expiration_ms="4000")) == [0]
-            assert await send(9) == 0, "the producer is forgotten, and may begin anywhere"
-            await create_topic(wire, "u")
-            assert node.led.find("u", 0, -1).producers.expiration_ms == 4000
-        async with running_node(tmp_path, clock=clock) as node:
-            assert node.led.find("t", 0, -1).producers.expiration_ms == 4000
-
-    asyncio.run(scenario())
+        assert await send(0) == 0
+        clock.ms += 5000
+        assert await send(9) == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        assert await alter(wire, change(NODE, "", producer_id_expiration_ms="4000")) == [0]
+        assert await send(9) == 0, "the producer is forgotten, and may begin anywhere"
+        await create_topic(wire, "u")
+        assert node.led.find("u", 0, -1).producers.expiration_ms == 4000
+    async with running_node(tmp_path, clock=clock) as node:
+        assert node.led.find("t", 0, -1).producers.expiration_ms == 4000

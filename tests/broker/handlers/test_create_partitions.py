@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -142,16 +141,13 @@ def test_too_many_partitions_fail_the_whole_request() -> None:
     assert not node.proposed
 
 
-def test_a_new_partition_is_served_at_once_and_after_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 1)
-            answered = await wire.ask(CreatePartitionsRequest(topics=[wish("t", 3)], timeout_ms=10_000), 3)
-            assert answered.results[0].error_code == 0
-            sent = await wire.ask(produce("t", batch_of(b"x"), partition=2), 9)
-            assert sent.responses[0].partition_responses[0].error_code == 0
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            found = (await wire.ask(fetch("t", 0, partition=2), 11)).responses[0].partitions[0]
-            assert (found.error_code, found.high_watermark) == (0, 1)
-
-    asyncio.run(scenario())
+async def test_a_new_partition_is_served_at_once_and_after_a_restart(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 1)
+        answered = await wire.ask(CreatePartitionsRequest(topics=[wish("t", 3)], timeout_ms=10_000), 3)
+        assert answered.results[0].error_code == 0
+        sent = await wire.ask(produce("t", batch_of(b"x"), partition=2), 9)
+        assert sent.responses[0].partition_responses[0].error_code == 0
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        found = (await wire.ask(fetch("t", 0, partition=2), 11)).responses[0].partitions[0]
+        assert (found.error_code, found.high_watermark) == (0, 1)

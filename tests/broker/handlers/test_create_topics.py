@@ -164,7 +164,7 @@ def test_nothing_is_created_without_a_positive_timeout(timeout_ms: int) -> None:
     assert not node.proposed
 
 
-def test_a_creation_that_is_not_confirmed_in_time_gets_request_timed_out() -> None:
+async def test_a_creation_that_is_not_confirmed_in_time_gets_request_timed_out() -> None:
     async def scenario() -> tuple[int, bool]:
         node = FakeNode()
         node.hold, created = asyncio.Event(), asyncio.Event()
@@ -175,7 +175,7 @@ def test_a_creation_that_is_not_confirmed_in_time_gets_request_timed_out() -> No
         await created.wait()
         return response.topics[0].error_code, bool(response.topics[0].configs)
 
-    assert asyncio.run(scenario()) == (ErrorCode.REQUEST_TIMED_OUT, False)
+    assert await scenario() == (ErrorCode.REQUEST_TIMED_OUT, False)
 
 
 def test_errors_from_the_metadata_log_reach_the_client() -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -65,38 +65,32 @@ async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
     return answered.error_code, answered.offset
 
 
-def with_records(folder: Path, scenario: Callable[[Node, Wire], Awaitable[None]], **given: Any) -> None:
-    async def run() -> None:
-        async with running_node(folder, **given) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 2)
-            await send(wire)
-            await scenario(node, wire)
-
-    asyncio.run(run())
+@asynccontextmanager
+async def with_records(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    async with running_node(folder, **given) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2)
+        await send(wire)
+        yield node, wire
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_the_log_start_moves_and_earlier_offsets_are_out_of_range(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_log_start_moves_and_earlier_offsets_are_out_of_range(tmp_path: Path, version: int) -> None:
+    async with with_records(tmp_path) as (_, wire):
         assert await delete(wire, wish("t", (0, 4)), version=version) == [("t", 0, 4, 0)]
         assert await found(wire, 3) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1, False)
         assert await found(wire, 4) == (0, 4, True)
 
-    with_records(tmp_path, scenario)
 
-
-def test_minus_one_deletes_up_to_the_high_watermark(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_minus_one_deletes_up_to_the_high_watermark(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (_, wire):
         assert await delete(wire, wish("t", (0, -1), (1, -1))) == [("t", 0, RECORDS, 0), ("t", 1, 0, 0)]
         await send(wire, records=1)
         assert await found(wire, RECORDS) == (0, RECORDS, True)
 
-    with_records(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("is_sealed", [False, True])
-def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_path: Path, is_sealed: bool) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_path: Path, is_sealed: bool) -> None:
+    async with with_records(tmp_path) as (node, wire):
         await delete(wire, wish("t", (0, -1)))
         if is_sealed:
             await node.rollovers.begin(node.led.by_name["t"][0], "manual")
@@ -106,21 +100,17 @@ def test_timestamp_lookups_find_nothing_after_all_records_are_deleted(tmp_path: 
         for timestamp in (0, MAX_TIMESTAMP):
             assert await offset_at(wire, timestamp) == (ErrorCode.NONE, RECORDS)
 
-    with_records(tmp_path, scenario)
 
-
-def test_an_offset_below_the_start_changes_nothing(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_an_offset_below_the_start_changes_nothing(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (node, wire):
         await delete(wire, wish("t", (0, 4)))
         index = node.image.applied_index
         assert await delete(wire, wish("t", (0, 2))) == [("t", 0, 4, 0)]
         assert node.image.applied_index == index
 
-    with_records(tmp_path, scenario)
 
-
-def test_each_partition_gets_its_own_result(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_each_partition_gets_its_own_result(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (_, wire):
         wishes = wish("t", (0, 5), (9, 1), (1, 99), (-1, 0)), wish("none", (0, 1)), wish("a b", (0, 1))
         assert await delete(wire, *wishes) == [
             ("t", 0, 5, 0),
@@ -133,26 +123,20 @@ def test_each_partition_gets_its_own_result(tmp_path: Path) -> None:
         assert await delete(wire, wish("t", (0, -2))) == [("t", 0, -1, ErrorCode.OFFSET_OUT_OF_RANGE)]
         assert await delete(wire) == []
 
-    with_records(tmp_path, scenario)
 
-
-def test_the_last_offset_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_last_offset_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (_, wire):
         assert await delete(wire, wish("t", (0, 7), (0, 2)), wish("t", (0, 3))) == [("t", 0, 3, 0)]
-
-    with_records(tmp_path, scenario)
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1])
-def test_any_timeout_is_enough_without_followers(tmp_path: Path, timeout_ms: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_any_timeout_is_enough_without_followers(tmp_path: Path, timeout_ms: int) -> None:
+    async with with_records(tmp_path) as (_, wire):
         assert await delete(wire, wish("t", (0, 4)), timeout_ms=timeout_ms) == [("t", 0, 4, 0)]
 
-    with_records(tmp_path, scenario)
 
-
-def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (node, wire):
         partition = node.led.by_name["t"][0]
         await node.rollovers.begin(partition, "manual")
         await send(wire, records=2)
@@ -161,43 +145,32 @@ def test_segments_entirely_below_the_log_start_are_deleted(tmp_path: Path) -> No
         assert len(partition.chain) == 0
         assert await found(wire, RECORDS + 1) == (0, RECORDS + 1, True)
 
-    with_records(tmp_path, scenario)
 
-
-def test_the_log_start_survives_a_restart(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_log_start_survives_a_restart(tmp_path: Path) -> None:
+    async with with_records(tmp_path) as (_, wire):
         await delete(wire, wish("t", (0, 4)))
-
-    async def restarted() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert await found(wire, 3) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1, False)
-            assert await found(wire, 4) == (0, 4, True)
-
-    with_records(tmp_path, scenario)
-    asyncio.run(restarted())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert await found(wire, 3) == (ErrorCode.OFFSET_OUT_OF_RANGE, -1, False)
+        assert await found(wire, 4) == (0, 4, True)
 
 
 @pytest.mark.parametrize("fsync", ["interval", "never"])
-def test_records_are_synced_before_the_log_start_moves_past_them(tmp_path: Path, fsync: str) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_records_are_synced_before_the_log_start_moves_past_them(tmp_path: Path, fsync: str) -> None:
+    async with with_records(tmp_path, fsync=fsync, fsync_interval_ms=3_600_000) as (node, wire):
         partition = node.led.by_name["t"][0]
         assert partition.log.synced_offset < RECORDS, "the test needs unsynced records"
         assert await delete(wire, wish("t", (0, -1))) == [("t", 0, RECORDS, 0)]
         assert partition.log.synced_offset == RECORDS
 
-    with_records(tmp_path, scenario, fsync=fsync, fsync_interval_ms=3_600_000)
 
-
-def test_a_failed_sync_does_not_move_the_log_start(tmp_path: Path) -> None:
+async def test_a_failed_sync_does_not_move_the_log_start(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
 
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with with_records(tmp_path, files=disk, fsync="interval", fsync_interval_ms=3_600_000) as (node, wire):
         disk.fail("fdatasync", path="topics")
         ((_, _, low, code),) = await delete(wire, wish("t", (0, -1)))
         assert (low, code) == (-1, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
         assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0
-
-    with_records(tmp_path, scenario, files=disk, fsync="interval", fsync_interval_ms=3_600_000)
 
 
 def fake_with(name: str, policy: str) -> FakeNode:
@@ -228,15 +201,12 @@ def test_a_topic_without_partitions_is_left_out_of_the_response() -> None:
     assert answer(delete_records, request, fake_with("t", "delete"), 2).topics == []
 
 
-def test_the_nodes_cleanup_policy_applies_to_topics_without_one(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, log_cleanup_policy="compact") as node, await Wire.to(node) as wire:
-            await create_topic(wire, "inherits")
-            await create_topic(wire, "own", cleanup_policy="delete")
-            wishes = wish("inherits", (0, 0)), wish("own", (0, 0))
-            assert await delete(wire, *wishes) == [("inherits", 0, -1, ErrorCode.POLICY_VIOLATION), ("own", 0, 0, 0)]
-
-    asyncio.run(scenario())
+async def test_the_nodes_cleanup_policy_applies_to_topics_without_one(tmp_path: Path) -> None:
+    async with running_node(tmp_path, log_cleanup_policy="compact") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "inherits")
+        await create_topic(wire, "own", cleanup_policy="delete")
+        wishes = wish("inherits", (0, 0)), wish("own", (0, 0))
+        assert await delete(wire, *wishes) == [("inherits", 0, -1, ErrorCode.POLICY_VIOLATION), ("own", 0, 0, 0)]
 
 
 def test_records_cannot_be_deleted_from_internal_topics() -> None:

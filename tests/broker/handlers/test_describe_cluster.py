@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from pathlib import Path
 
@@ -50,26 +49,23 @@ def test_dead_nodes_are_listed_as_fenced_on_request() -> None:
 
 
 @pytest.mark.parametrize("version", range(3))
-def test_details_are_only_included_on_request(tmp_path: Path, version: int) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 2)
-            await wire.ask(produce("t", batch_of(b"a", b"b", b"c")), 9)
-            plain = await wire.ask(DescribeClusterRequest(), version)
-            assert (plain.details, plain.problems) == ([], [])
-            detailed = await wire.ask(DescribeClusterRequest(include_details=True), version)
-            assert detailed.brokers == plain.brokers
-            assert detailed.controller_id == node.log.leader
-            (facts,) = detailed.details
-            assert detailed.problems == []
-            assert abs(detailed.clock_ms - time.time() * 1000) < 60_000
-            assert (facts.node_id, facts.state, facts.is_voter, facts.session_age_ms) == (1, "live", True, 0)
-            assert (facts.host, facts.port) == node.listen_address
-            assert (facts.internal_host, facts.internal_port) == node.internal_address
-            assert (facts.version, facts.segments_led, facts.entries) == (__version__, 2, 3)
-            assert facts.size_bytes == len(batch_of(b"a", b"b", b"c"))
-
-    asyncio.run(scenario())
+async def test_details_are_only_included_on_request(tmp_path: Path, version: int) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2)
+        await wire.ask(produce("t", batch_of(b"a", b"b", b"c")), 9)
+        plain = await wire.ask(DescribeClusterRequest(), version)
+        assert (plain.details, plain.problems) == ([], [])
+        detailed = await wire.ask(DescribeClusterRequest(include_details=True), version)
+        assert detailed.brokers == plain.brokers
+        assert detailed.controller_id == node.log.leader
+        (facts,) = detailed.details
+        assert detailed.problems == []
+        assert abs(detailed.clock_ms - time.time() * 1000) < 60_000
+        assert (facts.node_id, facts.state, facts.is_voter, facts.session_age_ms) == (1, "live", True, 0)
+        assert (facts.host, facts.port) == node.listen_address
+        assert (facts.internal_host, facts.internal_port) == node.internal_address
+        assert (facts.version, facts.segments_led, facts.entries) == (__version__, 2, 3)
+        assert facts.size_bytes == len(batch_of(b"a", b"b", b"c"))
 
 
 @pytest.mark.parametrize(

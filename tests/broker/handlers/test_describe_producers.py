@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -51,52 +50,45 @@ def states(partition: Any) -> list[tuple[int, ...]]:
     ]
 
 
-def test_each_producer_is_listed_with_its_last_batch_even_after_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 2)
-            await wire.ask(produce("t", batch_of(b"without an id")), 9)
-            first, second = await write(wire, (b"a", b"b"), (b"c",)), await write(wire, (b"d",))
-            expected = [(first, 0, 2, TIMESTAMP, -1, -1), (second, 0, 0, TIMESTAMP, -1, -1)]
-            ((written, empty),) = [topic.partitions for topic in await describe(wire, ("t", [0, 1]))]
-            assert (written.error_code, written.error_message, states(written)) == (0, None, expected)
-            assert (empty.partition_index, empty.error_code, states(empty)) == (1, 0, [])
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            ((written,),) = [topic.partitions for topic in await describe(wire, ("t", [0]))]
-            assert states(written) == expected
-
-    asyncio.run(scenario())
+async def test_each_producer_is_listed_with_its_last_batch_even_after_a_restart(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2)
+        await wire.ask(produce("t", batch_of(b"without an id")), 9)
+        first, second = await write(wire, (b"a", b"b"), (b"c",)), await write(wire, (b"d",))
+        expected = [(first, 0, 2, TIMESTAMP, -1, -1), (second, 0, 0, TIMESTAMP, -1, -1)]
+        ((written, empty),) = [topic.partitions for topic in await describe(wire, ("t", [0, 1]))]
+        assert (written.error_code, written.error_message, states(written)) == (0, None, expected)
+        assert (empty.partition_index, empty.error_code, states(empty)) == (1, 0, [])
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        ((written,),) = [topic.partitions for topic in await describe(wire, ("t", [0]))]
+        assert states(written) == expected
 
 
-def test_each_partition_gets_its_own_result_in_request_order(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            topics = await describe(wire, ("t", [0, 9]), ("none", [0]), ("a b", [0]), ("t", [0, 0]))
-            assert [
-                (topic.name, each.partition_index, each.error_code) for topic in topics for each in topic.partitions
-            ] == [
-                ("t", 0, 0),
-                ("t", 9, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-                ("none", 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-                ("a b", 0, ErrorCode.INVALID_TOPIC_EXCEPTION),
-                ("t", 0, 0),
-                ("t", 0, 0),
-            ]
-
-    asyncio.run(scenario())
+async def test_each_partition_gets_its_own_result_in_request_order(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        topics = await describe(wire, ("t", [0, 9]), ("none", [0]), ("a b", [0]), ("t", [0, 0]))
+        assert [
+            (topic.name, each.partition_index, each.error_code) for topic in topics for each in topic.partitions
+        ] == [
+            ("t", 0, 0),
+            ("t", 9, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+            ("none", 0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+            ("a b", 0, ErrorCode.INVALID_TOPIC_EXCEPTION),
+            ("t", 0, 0),
+            ("t", 0, 0),
+        ]
 
 
-def test_the_number_of_producers_in_a_response_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_number_of_producers_in_a_response_is_limited(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(describe_producers, "MAX_DESCRIBED_PRODUCERS", 3)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            for _ in range(2):
-                await write(wire, (b"a",))
-            ((first, second),) = [topic.partitions for topic in await describe(wire, ("t", [0, 0]))]
-            assert (first.error_code, len(first.active_producers)) == (0, 2)
-            assert (second.error_code, second.active_producers) == (ErrorCode.INVALID_REQUEST, [])
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        for _ in range(2):
+            await write(wire, (b"a",))
+        ((first, second),) = [topic.partitions for topic in await describe(wire, ("t", [0, 0]))]
+        assert (first.error_code, len(first.active_producers)) == (0, 2)
+        assert (second.error_code, second.active_producers) == (ErrorCode.INVALID_REQUEST, [])

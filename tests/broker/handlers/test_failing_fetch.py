@@ -15,8 +15,6 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
-pytestmark = pytest.mark.asyncio
-
 FOREVER_MS = 200_000
 WAIT_MS = 100
 

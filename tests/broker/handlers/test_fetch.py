@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -28,18 +29,13 @@ FIRST_VERSION_WITH_REPLICA_STATE = 15
 FIRST_VERSION_WITH_LEADERS = 16
 READ_COMMITTED = 1
 
-Scenario = Callable[[Node, Wire], Coroutine[Any, Any, None]]
 
-
-def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
-    """Run a scenario on a node with a topic ``t`` of three partitions."""
-
-    async def run() -> None:
-        async with running_node(folder, **given) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 3)
-            await scenario(node, wire)
-
-    asyncio.run(run())
+@asynccontextmanager
+async def on_a_node(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    """A node with a topic ``t`` of three partitions."""
+    async with running_node(folder, **given) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 3)
+        yield node, wire
 
 
 async def fill(wire: Wire, count: int, *, topic: str = "t", partition: int = 0, size: int = 1000) -> None:
@@ -73,8 +69,8 @@ async def fetched(wire: Wire, offset: int, **how: Any) -> Found:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_every_version_reads(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_every_version_reads(tmp_path: Path, version: int) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await wire.ask(produce("t", batch_of(b"x")), 9)
         request = fetch("t", 0)
         if version >= FIRST_VERSION_WITH_IDS:
@@ -83,48 +79,41 @@ def test_every_version_reads(tmp_path: Path, version: int) -> None:
         assert (data.error_code, data.high_watermark, data.last_stable_offset) == (0, 1, 1)
         assert found_in(data) == [(0, b"x")]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_read_from_the_middle_of_a_batch_gives_the_whole_batch(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_read_from_the_middle_of_a_batch_gives_the_whole_batch(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await wire.ask(produce("t", batch_of(b"0", b"1", b"2")), 9)
         await wire.ask(produce("t", batch_of(b"3", b"4")), 9)
         assert [offset for offset, _ in await fetched(wire, 1)] == [0, 1, 2, 3, 4]
         assert [offset for offset, _ in await fetched(wire, 4)] == [3, 4]
 
-    on_a_node(tmp_path, scenario)
+
+async def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_path: Path) -> None:
+    files, partitions, most_files = WatchedFiles(), 100, 16
+    async with (
+        running_node(tmp_path, files=files, max_open_files=most_files) as node,
+        await Wire.to(node) as wire,
+        await Wire.to(node) as deaf,
+    ):
+        await create_topic(wire, "t", partitions)
+        for index in range(partitions):
+            await fill(wire, 1, partition=index, size=100_000)
+        besides = len(files.open_now) - len(node.store.shared.handles)
+        files.most_open = 0
+        deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        deaf.send(wanting(*((index, 0) for index in range(partitions)), max_bytes=1 << 25), 11)
+        left = set(range(partitions))
+        while left:
+            request = wanting(*((index, 0) for index in sorted(left)), max_bytes=1 << 25)
+            for part in (await wire.ask(request, 11)).responses[0].partitions:
+                assert part.error_code == 0
+                if part.records:
+                    left.discard(part.partition_index)
+        assert 0 < files.most_open <= most_files + besides
 
 
-def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        files, partitions, most_files = WatchedFiles(), 100, 16
-        async with (
-            running_node(tmp_path, files=files, max_open_files=most_files) as node,
-            await Wire.to(node) as wire,
-            await Wire.to(node) as deaf,
-        ):
-            await create_topic(wire, "t", partitions)
-            for index in range(partitions):
-                await fill(wire, 1, partition=index, size=100_000)
-            besides = len(files.open_now) - len(node.store.shared.handles)
-            files.most_open = 0
-            deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
-            deaf.send(wanting(*((index, 0) for index in range(partitions)), max_bytes=1 << 25), 11)
-            left = set(range(partitions))
-            while left:
-                request = wanting(*((index, 0) for index in sorted(left)), max_bytes=1 << 25)
-                for part in (await wire.ask(request, 11)).responses[0].partitions:
-                    assert part.error_code == 0
-                    if part.records:
-                        left.discard(part.partition_index)
-            assert 0 < files.most_open <= most_files + besides
-
-    asyncio.run(scenario())
-
-
-def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await fill(wire, 2)
         assert await fetched(wire, 2) == []
         for offset in (3, 1000, -1):
@@ -132,11 +121,9 @@ def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) 
             assert data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
             assert (data.high_watermark, len(data.records or b"")) == (-1, 0)
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_deleted_records_are_out_of_range_and_the_rest_stays_readable(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_deleted_records_are_out_of_range_and_the_rest_stays_readable(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await create_topic(wire, "rolls", walrus_segment_entries="1")
         for _ in range(9):
             await wire.ask(produce("rolls", batch_of(b"x")), 9)
@@ -148,11 +135,9 @@ def test_deleted_records_are_out_of_range_and_the_rest_stays_readable(tmp_path: 
         assert (data.error_code, data.log_start_offset) == (0, 5)
         assert [offset for offset, _ in await read_all(wire, "rolls", offset=5)] == [5, 6, 7, 8]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_unknown_names_ids_and_partitions_are_told_apart(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_unknown_names_ids_and_partitions_are_told_apart(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         for request, version, error in (
             (fetch("unknown", 0), 12, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
             (fetch("t", 0, partition=9), 12, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
@@ -163,33 +148,27 @@ def test_unknown_names_ids_and_partitions_are_told_apart(tmp_path: Path) -> None
             data = only_partition(await wire.ask(request, version))
             assert (data.error_code, data.high_watermark) == (error, -1)
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_partition_max_bytes_ends_at_a_whole_batch(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_partition_max_bytes_ends_at_a_whole_batch(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await fill(wire, 10)
         for limit in (*range(BATCH, 10 * BATCH, BATCH // 3), 1 << 20):
             (size,) = await sizes(wire, wanting((0, 0), partition_max_bytes=limit))
             assert size % BATCH == 0
             assert min(limit, 10 * BATCH) - SLACK_BYTES <= size <= limit
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("limits", [{"max_bytes": 1}, {"partition_max_bytes": 1}, {"max_bytes": 0}, {"max_bytes": -1}])
-def test_one_batch_is_returned_however_small_the_limits_are(tmp_path: Path, limits: dict[str, int]) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_one_batch_is_returned_however_small_the_limits_are(tmp_path: Path, limits: dict[str, int]) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         for partition in (0, 1):
             await fill(wire, 3, partition=partition)
         assert await sizes(wire, wanting((0, 0), (1, 0), **limits)) == [BATCH, 0]
         assert await sizes(wire, wanting((2, 0), (1, 2), **limits)) == [0, BATCH], "the first partition is empty"
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         for partition in (0, 1, 2):
             await fill(wire, 5, partition=partition)
         all_three = ((2, 0), (0, 0), (1, 0))
@@ -197,37 +176,29 @@ def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Path) ->
         assert await sizes(wire, wanting(*all_three, max_bytes=5 * BATCH)) == [5 * BATCH, 0, 0]
         assert await sizes(wire, wanting(*all_three, max_bytes=100 * BATCH)) == [5 * BATCH] * 3
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_fetch_max_bytes_caps_the_clients_limit(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_fetch_max_bytes_caps_the_clients_limit(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path, fetch_max_bytes=4096) as (_, wire):
         await fill(wire, 10)
         assert await sizes(wire, wanting((0, 0), max_bytes=2**31 - 1)) == [(4096 // BATCH) * BATCH]
 
-    on_a_node(tmp_path, scenario, fetch_max_bytes=4096)
 
-
-def test_a_batch_larger_than_every_limit_is_still_returned_whole(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_batch_larger_than_every_limit_is_still_returned_whole(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await fill(wire, 1, size=900_000)
         assert await sizes(wire, wanting((0, 0), max_bytes=1000, partition_max_bytes=10)) == [BATCH + 899_000 + 2]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await fill(wire, 2)
         data = only_partition(await wire.ask(fetch("t", 0, isolation_level=READ_COMMITTED), 12))
         assert (data.last_stable_offset, data.aborted_transactions) == (2, [])
         assert len(found_in(data)) == 2
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await fill(wire, 1)
         await node.rollovers.begin(node.led.by_name["t"][0], "recovery")
         for epoch, error in (
@@ -239,12 +210,10 @@ def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
             request.topics[0].partitions[0].current_leader_epoch = epoch
             assert only_partition(await wire.ask(request, 12)).error_code == error
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_replica_fetches_are_rejected(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_replica_fetches_are_rejected(tmp_path: Path, version: int) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await fill(wire, 1)
         is_named_apart = version >= FIRST_VERSION_WITH_REPLICA_STATE
         replica = {"replica_state": ReplicaState(replica_id=5)} if is_named_apart else {"replica_id": 5}
@@ -254,13 +223,11 @@ def test_replica_fetches_are_rejected(tmp_path: Path, version: int) -> None:
         assert (data.error_code, len(data.records or b"")) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 0)
         assert data.current_leader.leader_id == (node.node_id if version >= FIRST_VERSION_WITH_LEADERS else -1)
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_file_handles_are_released_after_each_response(tmp_path: Path) -> None:
+async def test_file_handles_are_released_after_each_response(tmp_path: Path) -> None:
     """With few handles, many segments can only be read repeatedly if the handles are released."""
 
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path, max_open_files=16) as (node, wire):
         await create_topic(wire, "rolls", walrus_segment_entries="1")
         for _ in range(100):
             await wire.ask(produce("rolls", batch_of(b"x")), 9)
@@ -271,11 +238,11 @@ def test_file_handles_are_released_after_each_response(tmp_path: Path) -> None:
                 assert found_in(only_partition(await wire.ask(request, 12)))
         assert len(node.store.shared.handles) <= 16
 
-    on_a_node(tmp_path, scenario, max_open_files=16)
 
-
-def test_deleting_a_topic_gives_its_readers_a_clean_error(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_deleting_a_topic_gives_its_readers_a_clean_error(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await fill(wire, 20, size=500_000)
 
         async def read(reader: Wire) -> int:
@@ -293,5 +260,3 @@ def test_deleting_a_topic_gives_its_readers_a_clean_error(tmp_path: Path, caplog
         for reader in readers:
             reader.writer.close()
         assert not [record for record in caplog.records if record.exc_info]
-
-    on_a_node(tmp_path, scenario)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -71,18 +71,12 @@ def told(answer: Any) -> Told:
     }
 
 
-Scenario = Callable[[Node, Wire, Consumer], Coroutine[Any, Any, None]]
-
-
-def in_a_session(folder: Path, scenario: Scenario, version: int = BY_ID, **given: Any) -> None:
-    """Run a scenario with a consumer, and a topic ``t`` of three partitions."""
-
-    async def run() -> None:
-        async with running_node(folder, **given) as node, await Wire.to(node) as writer, await Wire.to(node) as reader:
-            topic_id = await create_topic(writer, "t", 3)
-            await scenario(node, writer, Consumer(reader, topic_id, version))
-
-    asyncio.run(run())
+@asynccontextmanager
+async def in_a_session(folder: Path, version: int = BY_ID, **given: Any) -> AsyncIterator[tuple[Node, Wire, Consumer]]:
+    """A consumer, and a topic ``t`` of three partitions."""
+    async with running_node(folder, **given) as node, await Wire.to(node) as writer, await Wire.to(node) as reader:
+        topic_id = await create_topic(writer, "t", 3)
+        yield node, writer, Consumer(reader, topic_id, version)
 
 
 async def put(wire: Wire, partition: int) -> None:
@@ -90,8 +84,8 @@ async def put(wire: Wire, partition: int) -> None:
 
 
 @pytest.mark.parametrize("version", [7, BY_NAME, BY_ID, 18])
-def test_the_first_response_is_full_and_later_ones_are_incremental(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_the_first_response_is_full_and_later_ones_are_incremental(tmp_path: Path, version: int) -> None:
+    async with in_a_session(tmp_path, version) as (_, writer, consumer):
         await put(writer, 1)
         assert await consumer.fetch({0: 0, 1: 0, 2: 0}) == {0: (0, 0, 0), 1: (0, 1, 1), 2: (0, 0, 0)}
         assert consumer.session_id > 0
@@ -101,22 +95,18 @@ def test_the_first_response_is_full_and_later_ones_are_incremental(tmp_path: Pat
         assert await consumer.fetch() == {2: (0, 1, 1)}, "until its offset is moved"
         assert await consumer.fetch({2: 1}) == {}
 
-    in_a_session(tmp_path, scenario, version)
 
-
-def test_partitions_are_added_and_forgotten(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_partitions_are_added_and_forgotten(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path) as (_, writer, consumer):
         assert set(await consumer.fetch({0: 0})) == {0}
         assert await consumer.fetch({1: 0}) == {1: (0, 0, 0)}
         await put(writer, 0)
         await put(writer, 1)
         assert await consumer.fetch(None, 0) == {1: (0, 1, 1)}
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path) as (node, _, consumer):
         await consumer.fetch({0: 0})
         former = consumer.session_id, consumer.epoch + 1
         assert await consumer.fetch(None, 0) == {}
@@ -126,11 +116,9 @@ def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Path) -> 
         answer = await consumer.wire.ask(consumer.request({0: 0}), BY_ID)
         assert answer.error_code == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_an_error_is_reported_every_time_but_a_new_log_start_only_once(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_an_error_is_reported_every_time_but_a_new_log_start_only_once(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path) as (node, writer, consumer):
         await put(writer, 1)
         await put(writer, 1)
         assert (await consumer.fetch({0: 5, 1: 2}))[0][0] == ErrorCode.OFFSET_OUT_OF_RANGE
@@ -141,13 +129,11 @@ def test_an_error_is_reported_every_time_but_a_new_log_start_only_once(tmp_path:
         assert set(await consumer.fetch({0: 0})) == {0, 1}
         assert await consumer.fetch() == {}
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_partitions_with_records_take_turns(tmp_path: Path) -> None:
+async def test_partitions_with_records_take_turns(tmp_path: Path) -> None:
     """Otherwise one busy partition could starve the others when the response size is limited."""
 
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+    async with in_a_session(tmp_path) as (_, writer, consumer):
         await consumer.fetch({0: 0, 1: 0, 2: 0})
         for partition in (0, 1, 2):
             for _ in range(3):
@@ -161,19 +147,15 @@ def test_partitions_with_records_take_turns(tmp_path: Path) -> None:
             seen.append(with_records)
         assert seen == [0, 1, 2, 0, 1, 2]
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path) as (node, writer, consumer):
         await consumer.fetch({0: 0, 1: 0, 2: 0})
         request = consumer.request({}, max_wait_ms=FOREVER_MS)
         consumer.wire.send(request, consumer.version)
         await until(lambda: node.services.waiting_fetches)
         await put(writer, 2)
         assert told(await consumer.wire.receive(request, consumer.version)) == {2: (0, 1, 1)}
-
-    in_a_session(tmp_path, scenario)
 
 
 @pytest.mark.parametrize(
@@ -185,10 +167,10 @@ def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Path) -> 
         (None, 2**31 - 1, ErrorCode.INVALID_FETCH_SESSION_EPOCH),
     ],
 )
-def test_a_wrong_session_id_or_epoch_fails_the_whole_request(
+async def test_a_wrong_session_id_or_epoch_fails_the_whole_request(
     tmp_path: Path, session_id: int | None, epoch: int, error: ErrorCode
 ) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+    async with in_a_session(tmp_path) as (_, _, consumer):
         await consumer.fetch({0: 0})
         own = consumer.session_id
         consumer.session_id, consumer.epoch = own if session_id is None else session_id, epoch
@@ -197,20 +179,16 @@ def test_a_wrong_session_id_or_epoch_fails_the_whole_request(
         consumer.session_id, consumer.epoch = own, 1
         assert await consumer.fetch() == {}, "the session is still valid"
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_a_session_that_uses_topic_names_rejects_topic_ids(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_a_session_that_uses_topic_names_rejects_topic_ids(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path, BY_NAME) as (_, _, consumer):
         await consumer.fetch({0: 0})
         answer = await consumer.wire.ask(consumer.request({1: 0}), BY_ID)
         assert answer.error_code == ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
 
-    in_a_session(tmp_path, scenario, BY_NAME)
 
-
-def test_the_initial_epoch_replaces_a_session_and_the_final_epoch_closes_it(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_the_initial_epoch_replaces_a_session_and_the_final_epoch_closes_it(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path) as (node, _, consumer):
         await consumer.fetch({0: 0})
         first = consumer.session_id
         consumer.epoch = INITIAL_EPOCH
@@ -221,23 +199,21 @@ def test_the_initial_epoch_replaces_a_session_and_the_final_epoch_closes_it(tmp_
         assert await consumer.fetch({0: 0}) == {0: (0, 0, 0)}, "a full response without a session"
         assert (consumer.session_id, len(node.services.fetch_sessions)) == (0, 0)
 
-    in_a_session(tmp_path, scenario)
 
-
-def test_every_response_is_full_without_session_slots(tmp_path: Path) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_every_response_is_full_without_session_slots(tmp_path: Path) -> None:
+    async with in_a_session(tmp_path, max_incremental_fetch_session_cache_slots=0) as (_, _, consumer):
         for _ in range(2):
             assert set(await consumer.fetch({0: 0, 1: 0})) == {0, 1}
             assert consumer.session_id == 0
-
-    in_a_session(tmp_path, scenario, max_incremental_fetch_session_cache_slots=0)
 
 
 @pytest.mark.parametrize(
     ("version", "error"), [(BY_NAME, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION), (BY_ID, ErrorCode.UNKNOWN_TOPIC_ID)]
 )
-def test_a_deleted_topic_is_an_error_until_it_is_forgotten(tmp_path: Path, version: int, error: ErrorCode) -> None:
-    async def scenario(node: Node, writer: Wire, consumer: Consumer) -> None:
+async def test_a_deleted_topic_is_an_error_until_it_is_forgotten(
+    tmp_path: Path, version: int, error: ErrorCode
+) -> None:
+    async with in_a_session(tmp_path, version) as (_, writer, consumer):
         await consumer.fetch({0: 0})
         await writer.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")], timeout_ms=10_000), 6)
         for _ in range(2):
@@ -245,5 +221,3 @@ def test_a_deleted_topic_is_an_error_until_it_is_forgotten(tmp_path: Path, versi
         await create_topic(writer, "t", 3)
         expected = {0: (0, 0, 0)} if version == BY_NAME else {0: (error, -1, 0)}
         assert await consumer.fetch() == expected, "a new topic of that name has another id"
-
-    in_a_session(tmp_path, scenario, version)

@@ -45,228 +45,186 @@ async def roll(node: Node) -> None:
     assert len(sealed_of(node, "t")) == before + 1
 
 
-def test_a_retry_is_stored_once_and_gets_the_original_offset(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await wire.ask(produce("t", batch_of(b"of another")), 9)
-            producer = await new_producer(wire)
-            for _ in range(3):
-                assert await send(wire, producer, 0, b"a", b"b") == (0, 1)
-            assert await send(wire, producer, 2, b"c") == (0, 3)
+async def test_a_retry_is_stored_once_and_gets_the_original_offset(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", batch_of(b"of another")), 9)
+        producer = await new_producer(wire)
+        for _ in range(3):
             assert await send(wire, producer, 0, b"a", b"b") == (0, 1)
-            assert [value for _, value in await read_all(wire, "t")] == [b"of another", b"a", b"b", b"c"]
-
-    asyncio.run(scenario())
-
-
-def test_a_retry_is_detected_after_another_producer_has_filled_segments(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer, other = await new_producer(wire), await new_producer(wire)
-            assert await send(wire, producer, 0) == (0, 0)
-            for sequence in range(REMEMBERED + 1):
-                assert await send(wire, other, sequence) == (0, sequence + 1)
-                await roll(node)
-            assert await send(wire, producer, 0) == (0, 0)
-            assert len(await read_all(wire, "t")) == REMEMBERED + 2
-
-    asyncio.run(scenario())
+        assert await send(wire, producer, 2, b"c") == (0, 3)
+        assert await send(wire, producer, 0, b"a", b"b") == (0, 1)
+        assert [value for _, value in await read_all(wire, "t")] == [b"of another", b"a", b"b", b"c"]
 
 
-def test_a_flood_of_producers_on_one_connection_does_not_evict_other_producers(
+async def test_a_retry_is_detected_after_another_producer_has_filled_segments(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer, other = await new_producer(wire), await new_producer(wire)
+        assert await send(wire, producer, 0) == (0, 0)
+        for sequence in range(REMEMBERED + 1):
+            assert await send(wire, other, sequence) == (0, sequence + 1)
+            await roll(node)
+        assert await send(wire, producer, 0) == (0, 0)
+        assert len(await read_all(wire, "t")) == REMEMBERED + 2
+
+
+async def test_a_flood_of_producers_on_one_connection_does_not_evict_other_producers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(producers, "MAX_PRODUCERS", 20)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as flood:
-            await create_topic(wire, "t")
-            assert await send(wire, 5, 0) == (0, 0)
-            for stranger in range(1000, 1100):
-                await send(flood, stranger, 0)
-            assert await send(wire, 5, 0) == (0, 0)
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as flood:
+        await create_topic(wire, "t")
+        assert await send(wire, 5, 0) == (0, 0)
+        for stranger in range(1000, 1100):
+            await send(flood, stranger, 0)
+        assert await send(wire, 5, 0) == (0, 0)
 
 
-def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, 0) == (0, 0)
-            assert await send(wire, producer, 2) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-            assert await send(wire, producer, 1) == (0, 1)
-            assert await send(wire, producer, 2) == (0, 2)
-
-    asyncio.run(scenario())
+async def test_a_batch_after_a_gap_is_rejected_until_the_gap_is_filled(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, 0) == (0, 0)
+        assert await send(wire, producer, 2) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await send(wire, producer, 1) == (0, 1)
+        assert await send(wire, producer, 2) == (0, 2)
 
 
-def test_an_unknown_producer_can_start_at_any_sequence_number(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, 1234) == (0, 0)
-            assert await send(wire, producer, 1235) == (0, 1)
-            assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-
-    asyncio.run(scenario())
+async def test_an_unknown_producer_can_start_at_any_sequence_number(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, 1234) == (0, 0)
+        assert await send(wire, producer, 1235) == (0, 1)
+        assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
 
 
-def test_epochs_only_increase_and_each_starts_at_sequence_0(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, 0) == (0, 0)
-            assert await send(wire, producer, 1, epoch=1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-            assert await send(wire, producer, 0, epoch=1) == (0, 1)
-            assert await send(wire, producer, 1, epoch=0) == (ErrorCode.INVALID_PRODUCER_EPOCH, -1)
-
-    asyncio.run(scenario())
+async def test_epochs_only_increase_and_each_starts_at_sequence_0(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, 0) == (0, 0)
+        assert await send(wire, producer, 1, epoch=1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await send(wire, producer, 0, epoch=1) == (0, 1)
+        assert await send(wire, producer, 1, epoch=0) == (ErrorCode.INVALID_PRODUCER_EPOCH, -1)
 
 
-def test_sequence_numbers_wrap_around(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
-            assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
-            assert await send(wire, producer, 1) == (0, 3)
-
-    asyncio.run(scenario())
+async def test_sequence_numbers_wrap_around(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
+        assert await send(wire, producer, MAX_SEQUENCE - 1, b"a", b"b", b"c") == (0, 0)
+        assert await send(wire, producer, 1) == (0, 3)
 
 
-def test_each_partition_remembers_the_last_five_batches(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 2)
-            producer = await new_producer(wire)
-            for sequence in range(REMEMBERED + 1):
-                for partition in (0, 1):
-                    assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
-            assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-            for sequence in range(1, REMEMBERED + 1):
-                for partition in (0, 1):
-                    assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
-
-    asyncio.run(scenario())
+async def test_each_partition_remembers_the_last_five_batches(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2)
+        producer = await new_producer(wire)
+        for sequence in range(REMEMBERED + 1):
+            for partition in (0, 1):
+                assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
+        assert await send(wire, producer, 0) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        for sequence in range(1, REMEMBERED + 1):
+            for partition in (0, 1):
+                assert await send(wire, producer, sequence, partition=partition) == (0, sequence)
 
 
-def test_a_retry_with_acks_0_is_stored_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            batch = batch_of(b"x", producer=Producer(await new_producer(wire), 0, 0))
-            for _ in range(3):
-                wire.send(produce("t", batch, acks=0), 9)
-            assert only_partition(await wire.ask(produce("t", batch), 9)).base_offset == 0
-            assert await read_all(wire, "t") == [(0, b"x")]
-
-    asyncio.run(scenario())
+async def test_a_retry_with_acks_0_is_stored_once(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        batch = batch_of(b"x", producer=Producer(await new_producer(wire), 0, 0))
+        for _ in range(3):
+            wire.send(produce("t", batch, acks=0), 9)
+        assert only_partition(await wire.ask(produce("t", batch), 9)).base_offset == 0
+        assert await read_all(wire, "t") == [(0, b"x")]
 
 
 @pytest.mark.parametrize("rollovers", [0, 1, 3])
 @pytest.mark.parametrize("end", ["stop", "kill", "power"])
-def test_duplicates_and_gaps_are_detected_after_rollovers_restarts_and_crashes(
+async def test_duplicates_and_gaps_are_detected_after_rollovers_restarts_and_crashes(
     tmp_path: Path, rollovers: int, end: str
 ) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path, rollovers)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            for sequence in range(REMEMBERED):
-                assert await send(wire, producer, sequence) == (0, sequence)
-            for _ in range(rollovers):
-                await roll(node)
-        if end != "stop":
-            disk.power_off()
-        await node.stop()
-        if end == "kill":
-            disk.restart_process()
-        elif end == "power":
-            disk.power_on()
-        async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
-            for sequence in range(REMEMBERED):
-                assert await send(wire, producer, sequence) == (0, sequence)
-            assert await send(wire, producer, REMEMBERED + 1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
-            assert await send(wire, producer, REMEMBERED) == (0, REMEMBERED)
-            assert len(await read_all(wire, "t")) == REMEMBERED + 1
-
-    asyncio.run(scenario())
-
-
-def test_a_batch_and_its_retry_that_both_wait_for_a_rollover_are_stored_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as again:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, 0) == (0, 0)
-            batch = batch_of(b"1", producer=Producer(producer, 0, 1))
-            node.led.by_name["t"][0].stop()  # as a rollover does first
-            wire.send(produce("t", batch), 9)
-            again.send(produce("t", batch), 9)
-            await until(lambda: node.store.appends.waiting_bytes == 2 * len(batch))
+    disk = CrashDisk(tmp_path, rollovers)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        for sequence in range(REMEMBERED):
+            assert await send(wire, producer, sequence) == (0, sequence)
+        for _ in range(rollovers):
             await roll(node)
-            for each in (wire, again):
-                part = only_partition(await each.receive(produce("t", None), 9))
-                assert (part.error_code, part.base_offset) == (0, 1)
-            assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
+    if end != "stop":
+        disk.power_off()
+    await node.stop()
+    if end == "kill":
+        disk.restart_process()
+    elif end == "power":
+        disk.power_on()
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        for sequence in range(REMEMBERED):
+            assert await send(wire, producer, sequence) == (0, sequence)
+        assert await send(wire, producer, REMEMBERED + 1) == (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, -1)
+        assert await send(wire, producer, REMEMBERED) == (0, REMEMBERED)
+        assert len(await read_all(wire, "t")) == REMEMBERED + 1
 
-    asyncio.run(scenario())
+
+async def test_a_batch_and_its_retry_that_both_wait_for_a_rollover_are_stored_once(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as again:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, 0) == (0, 0)
+        batch = batch_of(b"1", producer=Producer(producer, 0, 1))
+        node.led.by_name["t"][0].stop()  # as a rollover does first
+        wire.send(produce("t", batch), 9)
+        again.send(produce("t", batch), 9)
+        await until(lambda: node.store.appends.waiting_bytes == 2 * len(batch))
+        await roll(node)
+        for each in (wire, again):
+            part = only_partition(await each.receive(produce("t", None), 9))
+            assert (part.error_code, part.base_offset) == (0, 1)
+        assert await read_all(wire, "t") == [(0, b"0"), (1, b"1")]
 
 
-def test_five_batches_in_flight_stay_in_order_across_rollovers(tmp_path: Path) -> None:
-    async def scenario() -> None:
+async def test_five_batches_in_flight_stay_in_order_across_rollovers(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        producer = await new_producer(wire)
+        for start in range(0, 200, REMEMBERED):
+            for sequence in range(start, start + REMEMBERED):
+                batch = batch_of(b"%d" % sequence, producer=Producer(producer, 0, sequence))
+                wire.send(produce("t", batch), 9)
+            for sequence in range(start, start + REMEMBERED):
+                part = only_partition(await wire.receive(produce("t", None), 9))
+                assert (part.error_code, part.base_offset) == (0, sequence)
+        assert await read_all(wire, "t") == [(sequence, b"%d" % sequence) for sequence in range(200)]
+        assert len(sealed_of(node, "t")) >= 99
+
+
+async def test_producer_ids_are_unique_across_restarts(tmp_path: Path) -> None:
+    ids: list[int] = []
+    for _ in range(4):
         async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="1")
-            producer = await new_producer(wire)
-            for start in range(0, 200, REMEMBERED):
-                for sequence in range(start, start + REMEMBERED):
-                    batch = batch_of(b"%d" % sequence, producer=Producer(producer, 0, sequence))
-                    wire.send(produce("t", batch), 9)
-                for sequence in range(start, start + REMEMBERED):
-                    part = only_partition(await wire.receive(produce("t", None), 9))
-                    assert (part.error_code, part.base_offset) == (0, sequence)
-            assert await read_all(wire, "t") == [(sequence, b"%d" % sequence) for sequence in range(200)]
-            assert len(sealed_of(node, "t")) >= 99
-
-    asyncio.run(scenario())
+            ids += [await new_producer(wire) for _ in range(20)]
+    assert len(set(ids)) == len(ids)
 
 
-def test_producer_ids_are_unique_across_restarts(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        ids: list[int] = []
-        for _ in range(4):
-            async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-                ids += [await new_producer(wire) for _ in range(20)]
-        assert len(set(ids)) == len(ids)
-
-    asyncio.run(scenario())
-
-
-def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
+async def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.segments.append_queue.MAX_EARLY_S", 3600)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
-            await create_topic(wire, "t")
-            producer = await new_producer(wire)
-            assert await send(wire, producer, 0) == (0, 0)
-            node.led.by_name["t"][0].producers.await_hand_over(node.clock.now_ms())
-            for sequence in (2, 4):  # the second request repeats the first, so it takes the fast path
-                early = asyncio.create_task(send(wire, producer, sequence))
-                await asyncio.sleep(0)
-                assert await send(other, producer, sequence - 1) == (0, sequence - 1)
-                assert await early == (0, sequence)
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
+        await create_topic(wire, "t")
+        producer = await new_producer(wire)
+        assert await send(wire, producer, 0) == (0, 0)
+        node.led.by_name["t"][0].producers.await_hand_over(node.clock.now_ms())
+        for sequence in (2, 4):  # the second request repeats the first, so it takes the fast path
+            early = asyncio.create_task(send(wire, producer, sequence))
+            await asyncio.sleep(0)
+            assert await send(other, producer, sequence - 1) == (0, sequence - 1)
+            assert await early == (0, sequence)

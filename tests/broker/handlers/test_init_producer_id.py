@@ -86,7 +86,7 @@ def test_the_producer_is_told_to_retry_if_no_block_can_be_allocated() -> None:
     assert ask(node)[0] == 0
 
 
-def test_many_producers_at_once_share_a_block() -> None:
+async def test_many_producers_at_once_share_a_block() -> None:
     node = FakeNode()
 
     async def scenario() -> list[int]:
@@ -94,5 +94,5 @@ def test_many_producers_at_once_share_a_block() -> None:
         outcomes: list[Any] = [init_producer_id(request, FakeContext(node, 5)) for _ in range(100)]  # type: ignore
         return [response.producer_id for response in await asyncio.gather(*outcomes)]
 
-    assert len(set(asyncio.run(scenario()))) == 100
+    assert len(set(await scenario())) == 100
     assert len(node.proposed) == 1

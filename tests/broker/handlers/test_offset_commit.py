@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -15,67 +14,54 @@ LIMIT = 10
 
 
 @pytest.mark.parametrize(("version", "code"), [(8, ErrorCode.ILLEGAL_GENERATION), (9, ErrorCode.GROUP_ID_NOT_FOUND)])
-def test_a_commit_with_a_generation_for_an_unknown_group_is_rejected(tmp_path: Path, version: int, code: int) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            given = {"member_id": "nobody", "generation_id_or_member_epoch": 3}
-            assert await commit(wire, "none", 1, version=version, **given) == code
-            assert await committed(wire, "none") == (-1, "")
-
-    asyncio.run(scenario())
+async def test_a_commit_with_a_generation_for_an_unknown_group_is_rejected(
+    tmp_path: Path, version: int, code: int
+) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        given = {"member_id": "nobody", "generation_id_or_member_epoch": 3}
+        assert await commit(wire, "none", 1, version=version, **given) == code
+        assert await committed(wire, "none") == (-1, "")
 
 
 @pytest.mark.parametrize("metadata", ["x" * LIMIT, "\u00fc" * LIMIT, "\U0001f600" * (LIMIT // 2), "", None])
-def test_metadata_within_the_limit_is_stored(tmp_path: Path, metadata: str | None) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, offset_metadata_max_bytes=LIMIT) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            assert await commit(wire, "g", 3, metadata=metadata) == 0
-            assert await committed(wire, "g") == (3, metadata or "")
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await loaded(node)
-            assert await committed(wire, "g") == (3, metadata or "")
-
-    asyncio.run(scenario())
+async def test_metadata_within_the_limit_is_stored(tmp_path: Path, metadata: str | None) -> None:
+    async with running_node(tmp_path, offset_metadata_max_bytes=LIMIT) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 3, metadata=metadata) == 0
+        assert await committed(wire, "g") == (3, metadata or "")
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await loaded(node)
+        assert await committed(wire, "g") == (3, metadata or "")
 
 
 @pytest.mark.parametrize("metadata", ["x" * (LIMIT + 1), "\u00fc" * (LIMIT + 1), "\U0001f600" * (LIMIT // 2 + 1)])
-def test_metadata_beyond_its_limit_is_refused(tmp_path: Path, metadata: str) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, offset_metadata_max_bytes=LIMIT) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            assert await commit(wire, "g", 3) == 0
-            assert await commit(wire, "g", 4, metadata=metadata) == ErrorCode.OFFSET_METADATA_TOO_LARGE
-            assert await committed(wire, "g") == (3, "")
-
-    asyncio.run(scenario())
+async def test_metadata_beyond_its_limit_is_refused(tmp_path: Path, metadata: str) -> None:
+    async with running_node(tmp_path, offset_metadata_max_bytes=LIMIT) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 3) == 0
+        assert await commit(wire, "g", 4, metadata=metadata) == ErrorCode.OFFSET_METADATA_TOO_LARGE
+        assert await committed(wire, "g") == (3, "")
 
 
 @pytest.mark.parametrize(("topic", "partition"), [("none", 0), ("", 0), ("t", 1), ("t", -1)])
-def test_unknown_topics_and_partitions_are_rejected(tmp_path: Path, topic: str, partition: int) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            code = await commit(wire, "g", 1, topic=topic, partition=partition)
-            assert code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            assert await commit(wire, "g", 1, version=10, topic_id=b"x" * 16) == ErrorCode.UNKNOWN_TOPIC_ID
-
-    asyncio.run(scenario())
+async def test_unknown_topics_and_partitions_are_rejected(tmp_path: Path, topic: str, partition: int) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        code = await commit(wire, "g", 1, topic=topic, partition=partition)
+        assert code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert await commit(wire, "g", 1, version=10, topic_id=b"x" * 16) == ErrorCode.UNKNOWN_TOPIC_ID
 
 
-def test_an_offset_can_be_kept_forever(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            assert await commit(wire, "g", 5, version=2, retention_time_ms=2**63 - 1) == 0
-            assert await committed(wire, "g") == (5, "")
-            await node.coordinator.expire_offsets()
-            assert await committed(wire, "g") == (5, "")
-
-    asyncio.run(scenario())
+async def test_an_offset_can_be_kept_forever(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert await commit(wire, "g", 5, version=2, retention_time_ms=2**63 - 1) == 0
+        assert await committed(wire, "g") == (5, "")
+        await node.coordinator.expire_offsets()
+        assert await committed(wire, "g") == (5, "")

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 from support.embedded import Wire, create_topic, running_node
@@ -34,19 +34,17 @@ async def delete(wire: Wire, group: str, *wanted: tuple[str, list[int]]) -> dict
     return {(t.name, p.partition_index): p.error_code for t in answer.topics for p in t.partitions}
 
 
-def run(folder: Path, scenario: Any) -> None:
-    async def main() -> None:
-        async with running_node(folder) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t", partitions=2)
-            await create_topic(wire, "u")
-            await scenario(wire)
-
-    asyncio.run(main())
+@asynccontextmanager
+async def with_topics(folder: Path) -> AsyncIterator[Wire]:
+    async with running_node(folder) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t", partitions=2)
+        await create_topic(wire, "u")
+        yield wire
 
 
-def test_deleted_offsets_stay_deleted_after_a_restart(tmp_path: Path) -> None:
-    async def scenario(wire: Wire) -> None:
+async def test_deleted_offsets_stay_deleted_after_a_restart(tmp_path: Path) -> None:
+    async with with_topics(tmp_path) as wire:
         for partition in (0, 1):
             assert await commit(wire, "g", 5, partition=partition) == 0
         assert await delete(wire, "g", ("t", [0, 7]), ("none", [0]), ("u", [0])) == {
@@ -56,23 +54,17 @@ def test_deleted_offsets_stay_deleted_after_a_restart(tmp_path: Path) -> None:
             ("u", 0): 0,
         }
         assert await committed(wire, "g") == (-1, "")
-
-    run(tmp_path, scenario)
-
-    async def after() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await loaded(node)
-            assert await committed(wire, "g") == (-1, "")
-            assert await committed(wire, "g", partition=1) == (5, "")
-
-    asyncio.run(after())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await loaded(node)
+        assert await committed(wire, "g") == (-1, "")
+        assert await committed(wire, "g", partition=1) == (5, "")
 
 
 @pytest.mark.parametrize("suffix", [b"", b"\0\0\0\1 cut", b"\xff"])
-def test_offsets_of_subscribed_topics_cannot_be_deleted(tmp_path: Path, suffix: bytes) -> None:
+async def test_offsets_of_subscribed_topics_cannot_be_deleted(tmp_path: Path, suffix: bytes) -> None:
     """Bytes after the fields that all subscription versions share are ignored."""
 
-    async def scenario(wire: Wire) -> None:
+    async with with_topics(tmp_path) as wire:
         member = await stable_member(wire, "g", metadata=b"\0\3" + subscription("t")[2:] + suffix)
         as_member = {
             "member_id": member.member_id,
@@ -88,11 +80,9 @@ def test_offsets_of_subscribed_topics_cannot_be_deleted(tmp_path: Path, suffix: 
         assert await committed(wire, "g") == (5, "")
         assert await committed(wire, "g", "u") == (-1, "")
 
-    run(tmp_path, scenario)
 
-
-def test_an_unreadable_subscription_protects_all_offsets(tmp_path: Path) -> None:
-    async def scenario(wire: Wire) -> None:
+async def test_an_unreadable_subscription_protects_all_offsets(tmp_path: Path) -> None:
+    async with with_topics(tmp_path) as wire:
         await stable_member(wire, "g", metadata=b"junk")
         assert await delete(wire, "g", ("t", [0]), ("none", [0])) == {
             ("t", 0): ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC,
@@ -101,21 +91,15 @@ def test_an_unreadable_subscription_protects_all_offsets(tmp_path: Path) -> None
         await stable_member(wire, "other", protocol_type="connect")
         assert await delete(wire, "other", ("t", [0])) == ErrorCode.NON_EMPTY_GROUP
 
-    run(tmp_path, scenario)
 
-
-def test_a_group_with_only_pending_members_counts_as_empty(tmp_path: Path) -> None:
-    async def scenario(wire: Wire) -> None:
+async def test_a_group_with_only_pending_members_counts_as_empty(tmp_path: Path) -> None:
+    async with with_topics(tmp_path) as wire:
         assert await commit(wire, "g", 5) == 0
         assert (await wire.ask(join_request("g"), 9)).error_code == ErrorCode.MEMBER_ID_REQUIRED
         assert await delete(wire, "g", ("t", [0])) == {("t", 0): 0}
 
-    run(tmp_path, scenario)
-
 
 @pytest.mark.parametrize(("group", "code"), [("none", ErrorCode.GROUP_ID_NOT_FOUND), ("", ErrorCode.INVALID_GROUP_ID)])
-def test_an_unknown_or_invalid_group_is_rejected(tmp_path: Path, group: str, code: int) -> None:
-    async def scenario(wire: Wire) -> None:
+async def test_an_unknown_or_invalid_group_is_rejected(tmp_path: Path, group: str, code: int) -> None:
+    async with with_topics(tmp_path) as wire:
         assert await delete(wire, group, ("t", [0])) == code
-
-    run(tmp_path, scenario)

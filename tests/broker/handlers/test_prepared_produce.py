@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -33,17 +33,12 @@ VERSIONS_WITH_NAMES = range(3, 13)
 FIRST_VERSION_WITH_RECORD_ERRORS = 8
 PATIENCE_S = 30
 
-Scenario = Callable[[Node, Wire], Coroutine[Any, Any, None]]
 
-
-def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
-    """Run a scenario on a node whose clock is stopped at NOW_MS."""
-
-    async def run() -> None:
-        async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
-            await scenario(node, wire)
-
-    asyncio.run(run())
+@asynccontextmanager
+async def on_a_node(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    """A node whose clock is stopped at NOW_MS."""
+    async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
+        yield node, wire
 
 
 def keyed(*keys: bytes | None, codec: Codec = Codec.NONE, producer: Producer | None = None, **how: Any) -> bytes:
@@ -89,8 +84,8 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
 
 
 @pytest.mark.parametrize("target", ["gzip", "snappy", "lz4", "zstd", "uncompressed"])
-def test_batches_are_recompressed_with_the_topics_codec(tmp_path: Path, target: str) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_batches_are_recompressed_with_the_topics_codec(tmp_path: Path, target: str) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type=target)
         sent = [keyed(b"a", None, b"c", codec=codec) for codec in Codec]
         for place, batch in enumerate(sent):
@@ -105,22 +100,18 @@ def test_batches_are_recompressed_with_the_topics_codec(tmp_path: Path, target: 
             assert batch.header.max_timestamp == NOW_MS + 2
         assert [record.offset for batch in found for record in batch.records] == list(range(15))
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_batch_in_the_topics_codec_is_stored_unchanged(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_batch_in_the_topics_codec_is_stored_unchanged(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="lz4")
         sent = keyed(b"a", codec=Codec.LZ4)
         await put(wire, "t", sent)
         data = only_partition(await wire.ask(fetch("t", 0), VERSION))
         assert bytes(data.records)[16:] == sent[16:]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_the_nodes_codec_applies_to_topics_without_one(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_nodes_codec_applies_to_topics_without_one(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path, compression_type="gzip") as (node, wire):
         await create_topic(wire, "t")
         await create_topic(wire, "own", compression_type="producer")
         await put(wire, "t", keyed(b"a"))
@@ -132,22 +123,18 @@ def test_the_nodes_codec_applies_to_topics_without_one(tmp_path: Path) -> None:
         await put(wire, "t", keyed(b"b"))
         assert [batch.header.codec for batch in await stored(wire, "t")] == [Codec.GZIP, Codec.LZ4]
 
-    on_a_node(tmp_path, scenario, compression_type="gzip")
 
-
-def test_log_append_time_stamps_recompressed_batches(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_log_append_time_stamps_recompressed_batches(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip", message_timestamp_type="LogAppendTime")
         part = await put(wire, "t", keyed(b"a", timestamps=[5]))
         assert (part.error_code, part.log_append_time_ms) == (0, NOW_MS)
         (batch,) = await stored(wire, "t")
         assert [record.timestamp for record in batch.records] == [NOW_MS]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_an_idempotent_retry_is_recognised_in_another_codec(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_an_idempotent_retry_is_recognised_in_another_codec(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip")
         first, second = Producer(77, 0, 0), Producer(77, 0, 2)
         offsets = [
@@ -162,13 +149,11 @@ def test_an_idempotent_retry_is_recognised_in_another_codec(tmp_path: Path) -> N
             (77, 2),
         ]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_batches_in_flight_stay_in_order_during_recompression(tmp_path: Path) -> None:
+async def test_batches_in_flight_stay_in_order_during_recompression(tmp_path: Path) -> None:
     """Large batches take longer to compress than the small ones after them, and some need no recompression."""
 
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip")
         batches = [
             keyed(b"%d" % number, codec=Codec.GZIP if number % 3 == 0 else Codec.NONE)
@@ -184,11 +169,9 @@ def test_batches_in_flight_stay_in_order_during_recompression(tmp_path: Path) ->
         assert [record.key for batch in found for record in batch.records] == [b"%d" % number for number in range(60)]
         assert {batch.header.codec for batch in found} == {Codec.GZIP}
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_the_loop_serves_others_while_a_batch_is_recompressed(tmp_path: Path, gate: threading.Event) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_loop_serves_others_while_a_batch_is_recompressed(tmp_path: Path, gate: threading.Event) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", compression_type="gzip")
         wire.send(produce("t", keyed(b"a")), VERSION)
         async with await Wire.to(node) as other:
@@ -197,13 +180,11 @@ def test_the_loop_serves_others_while_a_batch_is_recompressed(tmp_path: Path, ga
         gate.set()
         assert only_partition(await wire.receive(produce("t", None), VERSION)).error_code == 0
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompression(
+async def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompression(
     tmp_path: Path, gate: threading.Event
 ) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t", compression_type="gzip")
         partition = node.led.find("t", 0, -1)
         wire.send(produce("t", keyed(b"a")), VERSION)
@@ -215,11 +196,11 @@ def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompression(
         assert partition.log.facts.id == 2
         assert (await put(wire, "t", keyed(b"b"))).base_offset == 1
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_topic_deleted_during_recompression_is_reported_as_unknown(tmp_path: Path, gate: threading.Event) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_topic_deleted_during_recompression_is_reported_as_unknown(
+    tmp_path: Path, gate: threading.Event
+) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         topic_id = await create_topic(wire, "t", compression_type="gzip")
         wire.send(produce("t", keyed(b"a")), VERSION)
         await until(lambda: node.store.appends.waiting_batches)
@@ -228,13 +209,11 @@ def test_a_topic_deleted_during_recompression_is_reported_as_unknown(tmp_path: P
         part = only_partition(await wire.receive(produce("t", None), VERSION))
         assert part.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_acks_0_batches_get_backpressure_and_are_stored_before_a_later_request(
+async def test_acks_0_batches_get_backpressure_and_are_stored_before_a_later_request(
     tmp_path: Path, gate: threading.Event
 ) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path, max_unanswered_requests=5) as (node, wire):
         await create_topic(wire, "t", compression_type="gzip")
         keys = [b"%d" % number for number in range(20)]
         wire.writer.write(b"".join(wire.frame(produce("t", keyed(key), acks=0), VERSION) for key in keys))
@@ -245,11 +224,9 @@ def test_acks_0_batches_get_backpressure_and_are_stored_before_a_later_request(
         assert (await put(wire, "t", keyed(b"last"))).base_offset == 20
         assert [record.key for batch in await stored(wire, "t") for record in batch.records] == [*keys, b"last"]
 
-    on_a_node(tmp_path, scenario, max_unanswered_requests=5)
 
-
-def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threading.Event) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threading.Event) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="gzip")
         started = time.monotonic()
         part = await put(wire, "t", keyed(b"a"), timeout_ms=50)
@@ -258,12 +235,10 @@ def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate: threa
         gate.set()
         assert (await put(wire, "t", keyed(b"b"))).error_code == 0
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD])
-def test_a_batch_that_cannot_be_decompressed_is_an_invalid_record(tmp_path: Path, codec: Codec) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_batch_that_cannot_be_decompressed_is_an_invalid_record(tmp_path: Path, codec: Codec) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="uncompressed")
         batch = bytearray(encode_batch([Record(0, NOW_MS, None, b"not compressed")]))
         batch[CODEC_AT] |= codec
@@ -272,25 +247,21 @@ def test_a_batch_that_cannot_be_decompressed_is_an_invalid_record(tmp_path: Path
         assert (part.error_code, part.log_start_offset) == (ErrorCode.INVALID_RECORD, 0)
         assert await read_all(wire, "t") == []
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_the_size_limit_also_applies_after_recompression(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_size_limit_also_applies_after_recompression(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", compression_type="uncompressed", max_message_bytes="300")
         batch = keyed(*[b"k"] * 5, codec=Codec.GZIP)
         assert len(batch) <= 300
         part = await put(wire, "t", batch)
         assert (part.error_code, part.log_start_offset) == (ErrorCode.MESSAGE_TOO_LARGE, -1)
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("version", VERSIONS_WITH_NAMES)
-def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, version: int) -> None:
+async def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, version: int) -> None:
     """The error is INVALID_RECORD. From version 8, the response also has the indexes of the records."""
 
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         part = await put(wire, "t", keyed(None, b"k", None), version)
         assert (part.error_code, part.base_offset) == (ErrorCode.INVALID_RECORD, -1)
@@ -300,13 +271,13 @@ def test_a_record_without_a_key_is_refused_by_a_compacted_topic(tmp_path: Path, 
             assert part.error_message
         assert (await put(wire, "t", keyed(b"k", b""), version)).base_offset == 0
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("codec", list(Codec))
 @pytest.mark.parametrize("policy", ["compact", "compact,delete"])
-def test_keys_are_required_with_every_codec_and_compacting_policy(tmp_path: Path, policy: str, codec: Codec) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_keys_are_required_with_every_codec_and_compacting_policy(
+    tmp_path: Path, policy: str, codec: Codec
+) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy=policy)
         refused = await put(wire, "t", keyed(b"k", None, codec=codec))
         assert [error.batch_index for error in refused.record_errors] == [1]
@@ -314,11 +285,9 @@ def test_keys_are_required_with_every_codec_and_compacting_policy(tmp_path: Path
         (batch,) = await stored(wire, "t")
         assert batch.header.codec == codec
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_keys_are_required_as_soon_as_a_topic_becomes_compacted(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_keys_are_required_as_soon_as_a_topic_becomes_compacted(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         await create_topic(wire, "t")
         assert (await put(wire, "t", keyed(None))).error_code == 0
         await configure(node, "t", cleanup_policy="compact")
@@ -326,11 +295,9 @@ def test_keys_are_required_as_soon_as_a_topic_becomes_compacted(tmp_path: Path) 
         await configure(node, "t", cleanup_policy=None)
         assert (await put(wire, "t", keyed(None))).error_code == 0
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_rejected_batch_does_not_use_up_its_sequence_number(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_rejected_batch_does_not_use_up_its_sequence_number(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         assert (await put(wire, "t", keyed(b"a", producer=Producer(5, 0, 0)))).base_offset == 0
         refused = await put(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
@@ -340,20 +307,16 @@ def test_a_rejected_batch_does_not_use_up_its_sequence_number(tmp_path: Path) ->
         keyless = await put(wire, "t", keyed(None, producer=Producer(5, 0, 1)))
         assert keyless.error_code == ErrorCode.INVALID_RECORD, "records are checked before sequence numbers"
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_rejected_acks_0_batch_closes_the_connection(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_rejected_acks_0_batch_closes_the_connection(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact")
         wire.send(produce("t", keyed(None), acks=0), VERSION)
         assert await wire.is_closed_by_peer()
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_each_partition_of_a_request_has_its_own_answer(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_each_partition_of_a_request_has_its_own_answer(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "plain")
         await create_topic(wire, "compacted", partitions=2, cleanup_policy="compact")
         await create_topic(wire, "strict", message_timestamp_before_max_ms="1000")
@@ -386,12 +349,10 @@ def test_each_partition_of_a_request_has_its_own_answer(tmp_path: Path) -> None:
             ("plain", 0, 0, 0),
         ]
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("version", [7, 8, 12])
-def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, version: int) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", message_timestamp_after_max_ms="1000")
         late = keyed(b"a", b"b", b"c", timestamps=[NOW_MS, NOW_MS + 1001, NOW_MS + 1002])
         for _ in range(3):  # first as a new request, then as a repeated one
@@ -403,21 +364,17 @@ def test_records_with_out_of_range_timestamps_are_listed(tmp_path: Path, version
         wire.send(produce("t", late, acks=0), version)
         assert await wire.is_closed_by_peer()
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_bad_timestamps_and_missing_keys_are_listed_together(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_bad_timestamps_and_missing_keys_are_listed_together(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "t", cleanup_policy="compact", message_timestamp_before_max_ms="1000")
         part = await put(wire, "t", keyed(b"a", None, timestamps=[5, NOW_MS]))
         assert part.error_code == ErrorCode.INVALID_TIMESTAMP
         assert [error.batch_index for error in part.record_errors] == [0, 1]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path, offsets_topic_num_partitions=2) as (node, wire):
         await wire.ask(FindCoordinatorRequest(key="g"), 3)
         for batch in (keyed(b"k"), b"nonsense"):
             part = await put(wire, "__consumer_offsets", batch)
@@ -427,5 +384,3 @@ def test_clients_cannot_produce_to_internal_topics(tmp_path: Path) -> None:
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="", configs=[change]))
         part = await put(wire, "__consumer_offsets", keyed(b"k"))
         assert part.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION, "also after a config change"
-
-    on_a_node(tmp_path, scenario, offsets_topic_num_partitions=2)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import struct
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -28,18 +28,13 @@ VERSIONS = range(3, 14)
 FIRST_VERSION_WITH_IDS = 13
 UNKNOWN_ID = bytes(range(16))
 
-Scenario = Callable[[Node, Wire], Coroutine[Any, Any, None]]
 
-
-def on_a_node(folder: Path, scenario: Scenario, **given: Any) -> None:
-    """Run a scenario on a node whose clock is stopped at NOW_MS, with a topic ``t`` of three partitions."""
-
-    async def run() -> None:
-        async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 3)
-            await scenario(node, wire)
-
-    asyncio.run(run())
+@asynccontextmanager
+async def on_a_node(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    """A node whose clock is stopped at NOW_MS, with a topic ``t`` of three partitions."""
+    async with running_node(folder, clock=MovedClock(NOW_MS), **given) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 3)
+        yield node, wire
 
 
 async def ask(wire: Wire, batch: bytes | None, topic: str = "t", version: int = 12, **how: Any) -> Any:
@@ -53,20 +48,18 @@ def by_id(topic_id: bytes, batch: bytes, partition: int = 0) -> ProduceRequest:
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_batches_get_consecutive_offsets(tmp_path: Path, acks: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_batches_get_consecutive_offsets(tmp_path: Path, acks: int) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         for expected in (0, 3, 6):
             part = await ask(wire, batch_of(b"a", b"b", b"c"), acks=acks)
             assert (part.error_code, part.base_offset) == (0, expected)
             assert (part.log_append_time_ms, part.log_start_offset) == (-1, 0)
         assert [value for _, value in await read_all(wire, "t")] == [b"a", b"b", b"c"] * 3
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_every_version_appends(tmp_path: Path, version: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_every_version_appends(tmp_path: Path, version: int) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         request = produce("t", batch_of(b"x"))
         if version >= FIRST_VERSION_WITH_IDS:
             request = by_id(node.image.topics_by_name["t"].id, batch_of(b"x"))
@@ -75,11 +68,9 @@ def test_every_version_appends(tmp_path: Path, version: int) -> None:
         assert (part.error_code, part.base_offset) == (0, 0)
         assert await read_all(wire, "t") == [(0, b"x")]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_batch_is_stored_unchanged_except_for_its_offset_and_epoch(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_batch_is_stored_unchanged_except_for_its_offset_and_epoch(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         sent = [
             encode_batch([Record(0, NOW_MS, b"key", b"x" * 1000, (("h", b"1"), ("n", None)))], codec=codec)
             for codec in (Codec.NONE, Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD)
@@ -90,21 +81,16 @@ def test_a_batch_is_stored_unchanged_except_for_its_offset_and_epoch(tmp_path: P
         patched = [struct.pack(">q", offset) + batch[8:12] + bytes(4) + batch[16:] for offset, batch in enumerate(sent)]
         assert stored == b"".join(patched)
 
-    on_a_node(tmp_path, scenario)
+
+async def test_a_topic_is_writable_as_soon_as_it_is_created(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire), await Wire.to(node) as other:
+        for number in range(20):
+            await create_topic(wire, f"new-{number}")
+            assert (await ask(other, batch_of(b"x"), f"new-{number}")).error_code == 0
 
 
-def test_a_topic_is_writable_as_soon_as_it_is_created(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
-        async with await Wire.to(node) as other:
-            for number in range(20):
-                await create_topic(wire, f"new-{number}")
-                assert (await ask(other, batch_of(b"x"), f"new-{number}")).error_code == 0
-
-    on_a_node(tmp_path, scenario)
-
-
-def test_each_partition_has_its_own_answer(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_each_partition_has_its_own_answer(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         broken = bytearray(batch_of(b"broken"))
         broken[-1] ^= 1
         request = ProduceRequest(
@@ -134,29 +120,23 @@ def test_each_partition_has_its_own_answer(tmp_path: Path) -> None:
         ]  # fmt: skip
         assert await read_all(wire, "t", partition=1) == [(0, b"good")]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_the_last_batch_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_last_batch_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         request = produce("t", batch_of(b"first"))
         request.topic_data += produce("t", batch_of(b"second")).topic_data
         part = only_partition(await wire.ask(request, 9))
         assert (part.error_code, part.base_offset) == (0, 0)
         assert await read_all(wire, "t") == [(0, b"second")]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_an_empty_request_gets_an_empty_answer(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_an_empty_request_gets_an_empty_answer(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         assert (await wire.ask(ProduceRequest(acks=-1, timeout_ms=1), 9)).responses == []
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_an_unknown_topic_id_and_an_unknown_partition_get_different_errors(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_an_unknown_topic_id_and_an_unknown_partition_get_different_errors(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         known = node.image.topics_by_name["t"].id
         for request, error in (
             (by_id(UNKNOWN_ID, batch_of(b"x")), ErrorCode.UNKNOWN_TOPIC_ID),
@@ -164,17 +144,13 @@ def test_an_unknown_topic_id_and_an_unknown_partition_get_different_errors(tmp_p
         ):
             assert only_partition(await wire.ask(request, 13)).error_code == error
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("acks", [2, -2, 32767])
-def test_invalid_acks_are_rejected(tmp_path: Path, acks: int) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_invalid_acks_are_rejected(tmp_path: Path, acks: int) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         part = await ask(wire, batch_of(b"x"), acks=acks)
         assert (part.error_code, part.base_offset) == (ErrorCode.INVALID_REQUIRED_ACKS, -1)
         assert await read_all(wire, "t") == []
-
-    on_a_node(tmp_path, scenario)
 
 
 def changed(place: int, value: int) -> bytes:
@@ -201,24 +177,22 @@ def changed(place: int, value: int) -> bytes:
     ],
     ids=["null", "two", "changed", "of magic 5", "cut off", "control", "transactional", "empty"],
 )
-def test_an_invalid_batch_is_rejected_and_nothing_is_stored(
+async def test_an_invalid_batch_is_rejected_and_nothing_is_stored(
     tmp_path: Path, batch: bytes | None, error: ErrorCode
 ) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         part = await ask(wire, batch)
         assert (ErrorCode(part.error_code), part.base_offset) == (error, -1)
         assert part.error_message
         assert (await ask(wire, batch_of(b"good"))).base_offset == 0
         assert await read_all(wire, "t") == [(0, b"good")]
 
-    on_a_node(tmp_path, scenario)
-
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])
-def test_a_batch_above_the_topics_limit_is_refused_and_nothing_is_stored(tmp_path: Path, codec: Codec) -> None:
+async def test_a_batch_above_the_topics_limit_is_refused_and_nothing_is_stored(tmp_path: Path, codec: Codec) -> None:
     """``max.message.bytes`` applies to the batch as it was sent."""
 
-    async def scenario(node: Node, wire: Wire) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "small", max_message_bytes=str(50 << 10))
         batch = batch_of(random.Random(9).randbytes(10 << 20), codec=codec)
         assert len(batch) > 50 << 10
@@ -228,24 +202,20 @@ def test_a_batch_above_the_topics_limit_is_refused_and_nothing_is_stored(tmp_pat
         assert (await ask(wire, batch_of(bytes(50_000)), "small")).error_code == 0
         assert (await ask(wire, batch_of(bytes(10 << 20), codec=Codec.GZIP), "small")).error_code == 0, "it is small"
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_zstd_is_rejected_before_version_7(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_zstd_is_rejected_before_version_7(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         batch = batch_of(b"x", codec=Codec.ZSTD)
         assert (await ask(wire, batch, version=6)).error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
         assert (await ask(wire, batch, version=7)).error_code == 0
-
-    on_a_node(tmp_path, scenario)
 
 
 def at(timestamp: int) -> bytes:
     return encode_batch([Record(0, timestamp, None, b"x")])
 
 
-def test_timestamps_outside_of_the_topics_limits_are_refused(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_timestamps_outside_of_the_topics_limits_are_refused(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "strict", message_timestamp_before_max_ms=str(HOUR_MS))
         for timestamp, error in (
             (NOW_MS, 0),
@@ -256,11 +226,9 @@ def test_timestamps_outside_of_the_topics_limits_are_refused(tmp_path: Path) -> 
         ):
             assert (await ask(wire, at(timestamp), "strict")).error_code == error
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_log_append_time_is_stored_and_returned(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_log_append_time_is_stored_and_returned(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (_, wire):
         await create_topic(wire, "stamped", message_timestamp_type="LogAppendTime")
         part = await ask(wire, at(1), "stamped")
         assert (part.error_code, part.log_append_time_ms) == (0, NOW_MS)
@@ -269,32 +237,26 @@ def test_log_append_time_is_stored_and_returned(tmp_path: Path) -> None:
         assert batch.header.has_log_append_time
         assert [record.timestamp for record in batch.records] == [NOW_MS]
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_the_response_has_the_log_start_offset(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_the_response_has_the_log_start_offset(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         for _ in range(3):
             await ask(wire, batch_of(b"x"))
         topic_id = node.image.topics_by_name["t"].id
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=2))
         assert (await ask(wire, batch_of(b"x"))).log_start_offset == 2
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_a_config_change_applies_to_the_next_batch(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_config_change_applies_to_the_next_batch(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         assert (await ask(wire, batch_of(bytes(1000)))).error_code == 0
         limit = NamedValue(name="max.message.bytes", value="500")
         await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[limit]))
         assert (await ask(wire, batch_of(bytes(1000)))).error_code == ErrorCode.MESSAGE_TOO_LARGE
 
-    on_a_node(tmp_path, scenario)
 
-
-def test_appends_and_errors_are_counted(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_appends_and_errors_are_counted(tmp_path: Path) -> None:
+    async with on_a_node(tmp_path) as (node, wire):
         batch = batch_of(b"1", b"2")
         await ask(wire, batch)
         await ask(wire, batch, "unknown")
@@ -306,5 +268,3 @@ def test_appends_and_errors_are_counted(tmp_path: Path) -> None:
             (0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION): 1,
             (0, ErrorCode.INVALID_RECORD): 1,
         }
-
-    on_a_node(tmp_path, scenario)

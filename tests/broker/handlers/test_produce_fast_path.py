@@ -1,6 +1,5 @@
 """A Produce request with the same prefix as the previous one gets the same result as if it were fully decoded."""
 
-import asyncio
 import struct
 from pathlib import Path
 
@@ -40,54 +39,45 @@ async def warm_up(wire: Wire, version: int) -> None:
         assert only_partition(await wire.ask(produce("t", INNER), version)).error_code == 0
 
 
-def test_trailing_bytes_do_not_shift_the_batch_of_the_next_request(tmp_path: Path) -> None:
+async def test_trailing_bytes_do_not_shift_the_batch_of_the_next_request(tmp_path: Path) -> None:
     """The first request has four extra bytes, so the four bytes after its batch size could be mistaken for it."""
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await warm_up(wire, 8)
-            size = struct.pack(">i", len(INNER))
-            first = start(8) + size + size + bytes(len(INNER) - 4) + bytes(4)
-            second = start(8) + size + size + INNER
-            assert await error_code(wire, first, 8) == ErrorCode.CORRUPT_MESSAGE
-            assert await error_code(wire, second, 8) == ErrorCode.CORRUPT_MESSAGE
-            assert node.led.by_name["t"][0].log_end_offset == 3
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await warm_up(wire, 8)
+        size = struct.pack(">i", len(INNER))
+        first = start(8) + size + size + bytes(len(INNER) - 4) + bytes(4)
+        second = start(8) + size + size + INNER
+        assert await error_code(wire, first, 8) == ErrorCode.CORRUPT_MESSAGE
+        assert await error_code(wire, second, 8) == ErrorCode.CORRUPT_MESSAGE
+        assert node.led.by_name["t"][0].log_end_offset == 3
 
 
 @pytest.mark.parametrize("version", [9, 12])
-def test_tagged_fields_do_not_shift_the_batch_of_the_next_request(version: int, tmp_path: Path) -> None:
+async def test_tagged_fields_do_not_shift_the_batch_of_the_next_request(version: int, tmp_path: Path) -> None:
     """The first request ends in the usual three zeros, but the first zero belongs to a tagged field."""
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await warm_up(wire, version)
-            ones = bytes([70])  # a compact size of 69 bytes, wherever it is read
-            first = start(version) + ones * 70 + b"\x01\x07\x01\0\0\0"
-            assert await error_code(wire, first, version) != 0
-            second = start(version) + ones * 3 + bytes([len(INNER) + 1]) + INNER + bytes(3)
-            wire.writer.write(framed(second))
-            await wire.reader.read(1)  # a response, or EOF
-            assert node.led.by_name["t"][0].log_end_offset == 3
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await warm_up(wire, version)
+        ones = bytes([70])  # a compact size of 69 bytes, wherever it is read
+        first = start(version) + ones * 70 + b"\x01\x07\x01\0\0\0"
+        assert await error_code(wire, first, version) != 0
+        second = start(version) + ones * 3 + bytes([len(INNER) + 1]) + INNER + bytes(3)
+        wire.writer.write(framed(second))
+        await wire.reader.read(1)  # a response, or EOF
+        assert node.led.by_name["t"][0].log_end_offset == 3
 
 
 @pytest.mark.parametrize("version", [7, 8, 9, 12])
-def test_repeated_requests_can_have_batches_of_any_size(version: int, tmp_path: Path) -> None:
+async def test_repeated_requests_can_have_batches_of_any_size(version: int, tmp_path: Path) -> None:
     """A compact size takes one to three bytes. The bytes before it stay the same."""
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            sizes = [1, 50, 60, 61, 16_300, 16_400, 3, 0, 70_000, 59]
-            for offset, size in enumerate(sizes):
-                wire.send(produce("t", batch_of(bytes(size))), version)
-                answer = await wire.receive(ProduceRequest(), version)
-                assert answer.responses[0].partition_responses[0].base_offset == offset
-            assert node.led.by_name["t"][0].log_end_offset == len(sizes)
-            (connection,) = node.listener.connections
-            assert connection.repeated is not None
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        sizes = [1, 50, 60, 61, 16_300, 16_400, 3, 0, 70_000, 59]
+        for offset, size in enumerate(sizes):
+            wire.send(produce("t", batch_of(bytes(size))), version)
+            answer = await wire.receive(ProduceRequest(), version)
+            assert answer.responses[0].partition_responses[0].base_offset == offset
+        assert node.led.by_name["t"][0].log_end_offset == len(sizes)
+        (connection,) = node.listener.connections
+        assert connection.repeated is not None

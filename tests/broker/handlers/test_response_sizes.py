@@ -99,39 +99,33 @@ async def join(wire: Wire) -> None:
 
 
 @pytest.mark.parametrize("asked", KINDS, ids=[kind.api for kind in KINDS])
-def test_items_beyond_the_response_limit_get_an_error(
+async def test_items_beyond_the_response_limit_get_an_error(
     tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(response_sizes, "MAX_ANSWER_STRUCTS", 500)
     monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
 
-    async def scenario() -> None:
-        async with node_with_all_of_it(tmp_path) as wire:
-            parts = parts_of(asked, await wire.ask(repeated(asked, 100), asked.version))
-            codes = [part.error_code for part in parts]
-            served = codes.index(ErrorCode.INVALID_REQUEST)
-            assert 0 < served < 100
-            assert codes == [0] * served + [ErrorCode.INVALID_REQUEST] * (100 - served)
-            assert [bool(getattr(part, asked.has_what_was_asked)) for part in parts] == [code == 0 for code in codes]
-
-    asyncio.run(scenario())
+    async with node_with_all_of_it(tmp_path) as wire:
+        parts = parts_of(asked, await wire.ask(repeated(asked, 100), asked.version))
+        codes = [part.error_code for part in parts]
+        served = codes.index(ErrorCode.INVALID_REQUEST)
+        assert 0 < served < 100
+        assert codes == [0] * served + [ErrorCode.INVALID_REQUEST] * (100 - served)
+        assert [bool(getattr(part, asked.has_what_was_asked)) for part in parts] == [code == 0 for code in codes]
 
 
-def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
 
-    async def scenario() -> None:
-        async with node_with_all_of_it(tmp_path) as wire:
-            topic = OffsetFetchRequestTopic(name="t", partition_indexes=[0] * 1000)
-            answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 2)
-            assert (answer.error_code, answer.topics) == (ErrorCode.INVALID_REQUEST, [])
-            answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 1)
-            assert {part.error_code for part in answer.topics[0].partitions} == {ErrorCode.INVALID_REQUEST}
-
-    asyncio.run(scenario())
+    async with node_with_all_of_it(tmp_path) as wire:
+        topic = OffsetFetchRequestTopic(name="t", partition_indexes=[0] * 1000)
+        answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 2)
+        assert (answer.error_code, answer.topics) == (ErrorCode.INVALID_REQUEST, [])
+        answer = await wire.ask(OffsetFetchRequest(group_id="offsets", topics=[topic]), 1)
+        assert {part.error_code for part in answer.topics[0].partitions} == {ErrorCode.INVALID_REQUEST}
 
 
-def test_a_metadata_request_checks_the_partition_total_only_once(
+async def test_a_metadata_request_checks_the_partition_total_only_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Checking it for each topic would let a 1 MB request block the node for minutes."""
@@ -152,10 +146,9 @@ def test_a_metadata_request_checks_the_partition_total_only_once(
             assert {topic.error_code for topic in answer.topics} == {ErrorCode.POLICY_VIOLATION}
             assert not node.image.topics_by_name
 
-    asyncio.run(scenario())
+    await scenario()
 
 
-@pytest.mark.asyncio
 @pytest.mark.parametrize("asked", KINDS, ids=[kind.api for kind in KINDS])
 async def test_large_responses_are_built_one_at_a_time(
     tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch
@@ -180,7 +173,6 @@ async def test_large_responses_are_built_one_at_a_time(
     assert growing == [growing[0]] * 9 + [growing[-1]] * 9
 
 
-@pytest.mark.asyncio
 async def test_the_gateway_drops_large_responses_while_memory_is_short(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

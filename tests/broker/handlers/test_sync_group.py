@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -13,17 +12,12 @@ from walrusmq.protocol.errors import ErrorCode
 
 
 @pytest.mark.parametrize("missing", ["protocol_type", "protocol_name"])
-def test_a_member_has_to_name_its_protocol(tmp_path: Path, missing: str) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            member = await stable_member(wire, "g")
-            for group in ("g", "none", ""):
-                request = sync_request(
-                    group, member.member_id, member.generation, group_instance_id="i", **{missing: None}
-                )
-                assert (await wire.ask(request, 5)).error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
-            request = sync_request("g", member.member_id, member.generation, group_instance_id="i")
-            assert (await wire.ask(request, 4)).error_code == 0
-
-    asyncio.run(scenario())
+async def test_a_member_has_to_name_its_protocol(tmp_path: Path, missing: str) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        member = await stable_member(wire, "g")
+        for group in ("g", "none", ""):
+            request = sync_request(group, member.member_id, member.generation, group_instance_id="i", **{missing: None})
+            assert (await wire.ask(request, 5)).error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
+        request = sync_request("g", member.member_id, member.generation, group_instance_id="i")
+        assert (await wire.ask(request, 4)).error_code == 0

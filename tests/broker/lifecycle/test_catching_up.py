@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -52,17 +53,15 @@ class Elsewhere:
         run_to_end(self._node._load_image(self.image.snapshot()))
 
 
-def run(tmp_path: Path, scenario: Callable[[Node, Wire], Awaitable[None]], **settings: Any) -> None:
-    async def running() -> None:
-        async with running_node(tmp_path, **settings) as node, await Wire.to(node) as wire:
-            await scenario(node, wire)
-            node.image.check()
-
-    asyncio.run(running())
+@asynccontextmanager
+async def checked_node(tmp_path: Path, **settings: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    async with running_node(tmp_path, **settings) as node, await Wire.to(node) as wire:
+        yield node, wire
+        node.image.check()
 
 
-def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
+    async with checked_node(tmp_path) as (node, wire):
         gone = await create_topic(wire, "gone")
         await wire.ask(produce("gone", batch_of(b"x")), 9)
         there = Elsewhere(node)
@@ -75,11 +74,9 @@ def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
         assert answer.responses[0].partition_responses[0].error_code == 0
         await until(lambda: not list((tmp_path / "topics").glob(f"{gone.hex()}*")))
 
-    run(tmp_path, scenario)
 
-
-def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
+    async with checked_node(tmp_path) as (node, wire):
         await create_topic(wire, "t")
         there = Elsewhere(node)
         small = [NamedValue(name="max.message.bytes", value="100")]
@@ -96,11 +93,9 @@ def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
         assert answer.responses[0].partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
         assert node.settings.log_retention_ms == 7_777_777
 
-    run(tmp_path, scenario)
 
-
-def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path: Path) -> None:
+    async with checked_node(tmp_path) as (node, wire):
         topic_id = await create_topic(wire, "t")
         for value in (b"a", b"b"):
             await wire.ask(produce("t", batch_of(value)), 9)
@@ -128,11 +123,9 @@ def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path: Path)
             assert answer.responses[0].partitions[0].records[:8] == offset.to_bytes(8, "big")
         assert partition.chain.sealed == node.image.partition(topic_id, 0).sealed
 
-    run(tmp_path, scenario)
 
-
-def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_path: Path) -> None:
+    async with checked_node(tmp_path) as (node, wire):
         topic_id = await create_topic(wire, "t")
         await wire.ask(produce("t", batch_of(b"a")), 9)
         there = Elsewhere(node)
@@ -164,11 +157,9 @@ def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_path: Pa
         answer = await wire.ask(produce("t", batch_of(b"b")), 9)
         assert answer.responses[0].partition_responses[0].base_offset == 5
 
-    run(tmp_path, scenario)
 
-
-def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) -> None:
-    async def scenario(node: Node, wire: Wire) -> None:
+async def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) -> None:
+    async with checked_node(tmp_path) as (node, wire):
         gone = await create_topic(wire, "gone")
         await create_topic(wire, "kept")
         await wire.ask(FindCoordinatorRequest(key_type=0, coordinator_keys=["g"]), 4)
@@ -185,5 +176,3 @@ def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) -> Non
         there.hand_over()
         answer = await wire.ask(OffsetFetchRequest(group_id="g", topics=None), 7)
         assert [(topic.name, topic.partitions[0].committed_offset) for topic in answer.topics] == [("kept", 5)]
-
-    run(tmp_path, scenario)

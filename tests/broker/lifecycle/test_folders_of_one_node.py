@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
@@ -24,47 +23,36 @@ from walrusmq.broker.metadata.commands import encode_command
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.records.batch import decode_batches
 
+pytestmark = pytest.mark.timeout(60)
+
 FOLDERS = Path(__file__).parents[2] / "data" / "folders_of_one_node"
 PATIENCE_S = 60.0
 TOPICS = [f"topic-{number}" for number in range(1, 61)]
-
-
-def run(scenario: Awaitable[None]) -> None:
-    async def bounded() -> None:
-        await asyncio.wait_for(scenario, PATIENCE_S)
-
-    asyncio.run(bounded())
 
 
 def copy_of(name: str, tmp_path: Path) -> Path:
     return Path(shutil.copytree(FOLDERS / name, tmp_path / name))
 
 
-def test_a_killed_nodes_folder_opens_with_its_topic_and_all_its_records(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        folder = copy_of("killed", tmp_path)
-        for _ in range(3):
-            async with running_node(folder) as node, await Wire.to(node) as wire:
-                assert {"orders", "__consumer_offsets"} <= node.image.topics_by_name.keys()
-                answer = await wire.ask(fetch("orders", 0), 12)
-                batches = decode_batches(answer.responses[0].partitions[0].records)
-                values = [record.value for batch in batches for record in batch.records]
-                assert values == [b"order %d" % number for number in range(1, 21)]
-
-    run(scenario())
+async def test_a_killed_nodes_folder_opens_with_its_topic_and_all_its_records(tmp_path: Path) -> None:
+    folder = copy_of("killed", tmp_path)
+    for _ in range(3):
+        async with running_node(folder) as node, await Wire.to(node) as wire:
+            assert {"orders", "__consumer_offsets"} <= node.image.topics_by_name.keys()
+            answer = await wire.ask(fetch("orders", 0), 12)
+            batches = decode_batches(answer.responses[0].partitions[0].records)
+            values = [record.value for batch in batches for record in batch.records]
+            assert values == [b"order %d" % number for number in range(1, 21)]
 
 
-def test_a_metadata_folder_with_snapshots_survives_repeated_restarts(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        folder = copy_of("compacted", tmp_path)
-        for start in range(3):
-            metadata = await started(folder)
-            assert metadata.log.applied_index == 61 + start
-            assert sorted(metadata.image.topics_by_name) == sorted([*TOPICS, *added(start)])
-            await metadata.propose_all([create(100 + start)])
-            await metadata.log.stop()
-
-    run(scenario())
+async def test_a_metadata_folder_with_snapshots_survives_repeated_restarts(tmp_path: Path) -> None:
+    folder = copy_of("compacted", tmp_path)
+    for start in range(3):
+        metadata = await started(folder)
+        assert metadata.log.applied_index == 61 + start
+        assert sorted(metadata.image.topics_by_name) == sorted([*TOPICS, *added(start)])
+        await metadata.propose_all([create(100 + start)])
+        await metadata.log.stop()
 
 
 def added(count: int) -> list[str]:
@@ -88,29 +76,26 @@ class ImageMachine:
 
 
 @pytest.mark.parametrize("name", ["compacted", "killed/metadata"])
-def test_a_single_node_log_grows_to_three_members_without_losing_topics(name: str) -> None:
-    async def scenario() -> None:
-        group = LogGroup(machine=ImageMachine, snapshot_every_entries=20, log_file_bytes=1500)
-        group.disks[1] = disk_with(FOLDERS / name)
-        await group.start(1)
-        known = set(images(group)[0].topics_by_name)
-        assert known
-        await group.grow(2, 3)
-        await asyncio.gather(
-            *(group.logs[1 + number % 3].propose(encode_command(create(200 + number))) for number in range(60))
-        )
-        expected = known | {f"topic-{200 + number}" for number in range(60)}
-        await until(lambda: all(set(image.topics_by_name) == expected for image in images(group)))
-        for node_id in (1, 2, 3):
-            await group.stop(node_id)
-            group.disks[node_id].crash()
-            await group.start(node_id)
-        await until(lambda: all(set(image.topics_by_name) == expected for image in images(group)))
-        snapshots = {image.snapshot() for image in images(group)}
-        await group.stop_all()
-        assert len(snapshots) == 1, "all have the same image"
-
-    run(scenario())
+async def test_a_single_node_log_grows_to_three_members_without_losing_topics(name: str) -> None:
+    group = LogGroup(machine=ImageMachine, snapshot_every_entries=20, log_file_bytes=1500)
+    group.disks[1] = disk_with(FOLDERS / name)
+    await group.start(1)
+    known = set(images(group)[0].topics_by_name)
+    assert known
+    await group.grow(2, 3)
+    await asyncio.gather(
+        *(group.logs[1 + number % 3].propose(encode_command(create(200 + number))) for number in range(60))
+    )
+    expected = known | {f"topic-{200 + number}" for number in range(60)}
+    await until(lambda: all(set(image.topics_by_name) == expected for image in images(group)))
+    for node_id in (1, 2, 3):
+        await group.stop(node_id)
+        group.disks[node_id].crash()
+        await group.start(node_id)
+    await until(lambda: all(set(image.topics_by_name) == expected for image in images(group)))
+    snapshots = {image.snapshot() for image in images(group)}
+    await group.stop_all()
+    assert len(snapshots) == 1, "all have the same image"
 
 
 def images(group: LogGroup) -> list[ClusterImage]:

@@ -51,35 +51,29 @@ async def live(folder: Path) -> None:
         await writer.wait_closed()
 
 
-def test_a_hundred_starts_and_stops_leave_no_thread_task_socket_or_file(tmp_path: Path) -> None:
-    async def scenario() -> None:
+async def test_a_hundred_starts_and_stops_leave_no_thread_task_socket_or_file(tmp_path: Path) -> None:
+    await live(tmp_path)
+    await asyncio.sleep(0)
+    before = Belongings.now()
+    for _ in range(STARTS):
         await live(tmp_path)
-        await asyncio.sleep(0)
-        before = Belongings.now()
-        for _ in range(STARTS):
-            await live(tmp_path)
-        await asyncio.sleep(0)
-        assert Belongings.now() == before
-
-    asyncio.run(scenario())
+    await asyncio.sleep(0)
+    assert Belongings.now() == before
 
 
-def test_a_stopped_node_is_not_kept_in_memory(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        await live(tmp_path)
-        node = Node(settings(tmp_path))
-        await node.start()
-        await node.stop()
-        gone = weakref.ref(node)
-        del node
-        await asyncio.sleep(node_module.DEADLINE_GRAIN_S)  # the loop keeps a cancelled timer until it is due
-        gc.collect()
-        assert gone() is None
-
-    asyncio.run(scenario())
+async def test_a_stopped_node_is_not_kept_in_memory(tmp_path: Path) -> None:
+    await live(tmp_path)
+    node = Node(settings(tmp_path))
+    await node.start()
+    await node.stop()
+    gone = weakref.ref(node)
+    del node
+    await asyncio.sleep(node_module.DEADLINE_GRAIN_S)  # the loop keeps a cancelled timer until it is due
+    gc.collect()
+    assert gone() is None
 
 
-def test_a_warm_start_is_fast(tmp_path: Path) -> None:
+async def test_a_warm_start_is_fast(tmp_path: Path) -> None:
     async def scenario() -> list[float]:
         await live(tmp_path / "warm")
         took = []
@@ -91,220 +85,179 @@ def test_a_warm_start_is_fast(tmp_path: Path) -> None:
             await node.stop()
         return took
 
-    median_s = statistics.median(asyncio.run(scenario()))
+    median_s = statistics.median(await scenario())
     print(f"a start on a new folder takes {median_s * 1000:.1f} ms")
     assert median_s < START_S
 
 
-def test_nodes_in_one_process_have_separate_topics(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with (
-            running_node(tmp_path / "a") as first,
-            running_node(tmp_path / "b") as second,
-            running_node(tmp_path / "c") as third,
-        ):
-            nodes = [first, second, third]
-            for number, node in enumerate(nodes):
-                async with await Wire.to(node) as wire:
-                    await create_topic(wire, f"topic-{number}")
-                    await wire.ask(produce(f"topic-{number}", batch_of(b"%d" % number)), 9)
-            assert [list(node.image.topics_by_name) for node in nodes] == [["topic-0"], ["topic-1"], ["topic-2"]]
-            assert len({node.listen_address for node in nodes}) == 3
-            assert len({node.cluster_id for node in nodes}) == 3
-
-    asyncio.run(scenario())
-
-
-def test_stopping_one_node_does_not_affect_another(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path / "a") as stays:
-            async with running_node(tmp_path / "b"):
-                pass
-            async with await Wire.to(stays) as wire:
-                assert (await wire.ask(HELLO, 3)).error_code == 0
-
-    asyncio.run(scenario())
-
-
-def test_a_second_node_on_the_same_folder_is_refused_and_the_first_keeps_running(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            with pytest.raises(FolderInUse, match="this very process"):
-                await Node(settings(tmp_path)).start()
+async def test_nodes_in_one_process_have_separate_topics(tmp_path: Path) -> None:
+    async with (
+        running_node(tmp_path / "a") as first,
+        running_node(tmp_path / "b") as second,
+        running_node(tmp_path / "c") as third,
+    ):
+        nodes = [first, second, third]
+        for number, node in enumerate(nodes):
             async with await Wire.to(node) as wire:
-                assert (await wire.ask(HELLO, 3)).error_code == 0
+                await create_topic(wire, f"topic-{number}")
+                await wire.ask(produce(f"topic-{number}", batch_of(b"%d" % number)), 9)
+        assert [list(node.image.topics_by_name) for node in nodes] == [["topic-0"], ["topic-1"], ["topic-2"]]
+        assert len({node.listen_address for node in nodes}) == 3
+        assert len({node.cluster_id for node in nodes}) == 3
 
-    asyncio.run(scenario())
+
+async def test_stopping_one_node_does_not_affect_another(tmp_path: Path) -> None:
+    async with running_node(tmp_path / "a") as stays:
+        async with running_node(tmp_path / "b"):
+            pass
+        async with await Wire.to(stays) as wire:
+            assert (await wire.ask(HELLO, 3)).error_code == 0
+
+
+async def test_a_second_node_on_the_same_folder_is_refused_and_the_first_keeps_running(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        with pytest.raises(FolderInUse, match="this very process"):
+            await Node(settings(tmp_path)).start()
+        async with await Wire.to(node) as wire:
+            assert (await wire.ask(HELLO, 3)).error_code == 0
 
 
 @pytest.mark.parametrize("setting", ["listen", "http_listen", "gateway_listen"])
-def test_a_failed_start_leaks_nothing_and_releases_the_folder(tmp_path: Path, setting: str) -> None:
-    async def scenario() -> None:
-        await live(tmp_path)
-        with socket.create_server(("127.0.0.1", 0)) as holder:
-            taken = f"127.0.0.1:{holder.getsockname()[1]}"
-            before = Belongings.now()
-            with pytest.raises(
-                OSError, match=rf"{taken} \(setting {setting.replace('_', '.')}\): Address already in use"
-            ):
-                await Node(settings(tmp_path, **{setting: taken})).start()
-            await asyncio.sleep(0)
-            assert Belongings.now() == before
-        await live(tmp_path)
-
-    asyncio.run(scenario())
-
-
-def test_a_start_may_be_cancelled_at_any_moment(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        await live(tmp_path)
-        await asyncio.sleep(0)
+async def test_a_failed_start_leaks_nothing_and_releases_the_folder(tmp_path: Path, setting: str) -> None:
+    await live(tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as holder:
+        taken = f"127.0.0.1:{holder.getsockname()[1]}"
         before = Belongings.now()
-        for suspension in itertools.count(1):
-            node = Node(settings(tmp_path))
-            start = asyncio.create_task(cancelled_at(suspension, node.start()))
-            (outcome,) = await asyncio.gather(start, return_exceptions=True)
-            await node.stop()
-            was_cancelled = isinstance(outcome, asyncio.CancelledError)
-            del node, start, outcome
-            await asyncio.sleep(0)
-            assert Belongings.now() == before, f"cancelled where the start waits for the {suspension}. time"
-            if not was_cancelled:
-                break
-        assert suspension > FEWEST_SUSPENSIONS
-        await live(tmp_path)
-
-    asyncio.run(scenario())
+        with pytest.raises(OSError, match=rf"{taken} \(setting {setting.replace('_', '.')}\): Address already in use"):
+            await Node(settings(tmp_path, **{setting: taken})).start()
+        await asyncio.sleep(0)
+        assert Belongings.now() == before
+    await live(tmp_path)
 
 
-def test_a_node_may_be_stopped_twice_and_without_a_start(tmp_path: Path) -> None:
-    async def scenario() -> None:
+async def test_a_start_may_be_cancelled_at_any_moment(tmp_path: Path) -> None:
+    await live(tmp_path)
+    await asyncio.sleep(0)
+    before = Belongings.now()
+    for suspension in itertools.count(1):
         node = Node(settings(tmp_path))
+        start = asyncio.create_task(cancelled_at(suspension, node.start()))
+        (outcome,) = await asyncio.gather(start, return_exceptions=True)
         await node.stop()
-        node = Node(settings(tmp_path))
-        await node.start()
-        await node.stop()
-        await node.stop()
-
-    asyncio.run(scenario())
-
-
-def test_a_restart_keeps_ids_and_data_and_gets_a_new_incarnation(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            topic_id = await create_topic(wire, "t", 3)
-            await wire.ask(produce("t", batch_of(b"kept"), partition=2), 9)
-            node_id, cluster_id, incarnation = node.node_id, node.cluster_id, node.me.incarnation
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert (node.node_id, node.cluster_id) == (node_id, cluster_id)
-            assert node.me.incarnation > incarnation
-            assert node.image.topics_by_name["t"].id == topic_id
-            assert await read_all(wire, "t", partition=2) == [(0, b"kept")]
-
-    asyncio.run(scenario())
+        was_cancelled = isinstance(outcome, asyncio.CancelledError)
+        del node, start, outcome
+        await asyncio.sleep(0)
+        assert Belongings.now() == before, f"cancelled where the start waits for the {suspension}. time"
+        if not was_cancelled:
+            break
+    assert suspension > FEWEST_SUSPENSIONS
+    await live(tmp_path)
 
 
-def test_a_stop_answers_requests_in_flight(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            with disk.held("fdatasync"):
-                for number in range(5):
-                    wire.send(produce("t", batch_of(b"%d" % number)), 9)
-                await until(lambda: node.metrics.entries_appended == 5)
-                stop = asyncio.create_task(node.stop())
-                await until(lambda: node.is_stopping)
+async def test_a_node_may_be_stopped_twice_and_without_a_start(tmp_path: Path) -> None:
+    node = Node(settings(tmp_path))
+    await node.stop()
+    node = Node(settings(tmp_path))
+    await node.start()
+    await node.stop()
+    await node.stop()
+
+
+async def test_a_restart_keeps_ids_and_data_and_gets_a_new_incarnation(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        topic_id = await create_topic(wire, "t", 3)
+        await wire.ask(produce("t", batch_of(b"kept"), partition=2), 9)
+        node_id, cluster_id, incarnation = node.node_id, node.cluster_id, node.me.incarnation
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert (node.node_id, node.cluster_id) == (node_id, cluster_id)
+        assert node.me.incarnation > incarnation
+        assert node.image.topics_by_name["t"].id == topic_id
+        assert await read_all(wire, "t", partition=2) == [(0, b"kept")]
+
+
+async def test_a_stop_answers_requests_in_flight(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        with disk.held("fdatasync"):
             for number in range(5):
-                answer = await wire.receive(produce("t", None), 9)
-                part = answer.responses[0].partition_responses[0]
-                assert (part.error_code, part.base_offset) == (0, number)
-            assert await wire.is_closed_by_peer()
-            await stop
-
-    asyncio.run(scenario())
-
-
-def test_a_stop_answers_waiting_fetches_at_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        node = Node(settings(tmp_path))
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            wire.send(fetch("t", 0, max_wait_ms=250_000), 12)
-            await until(lambda: node.services.waiting_fetches)
+                wire.send(produce("t", batch_of(b"%d" % number)), 9)
+            await until(lambda: node.metrics.entries_appended == 5)
             stop = asyncio.create_task(node.stop())
-            answer = await wire.receive(fetch("t", 0), 12)
-            assert answer.responses[0].partitions[0].error_code == 0
-            await stop
+            await until(lambda: node.is_stopping)
+        for number in range(5):
+            answer = await wire.receive(produce("t", None), 9)
+            part = answer.responses[0].partition_responses[0]
+            assert (part.error_code, part.base_offset) == (0, number)
+        assert await wire.is_closed_by_peer()
+        await stop
 
-    asyncio.run(scenario())
+
+async def test_a_stop_answers_waiting_fetches_at_once(tmp_path: Path) -> None:
+    node = Node(settings(tmp_path))
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        wire.send(fetch("t", 0, max_wait_ms=250_000), 12)
+        await until(lambda: node.services.waiting_fetches)
+        stop = asyncio.create_task(node.stop())
+        answer = await wire.receive(fetch("t", 0), 12)
+        assert answer.responses[0].partitions[0].error_code == 0
+        await stop
 
 
-def test_a_stop_gives_up_on_a_client_that_does_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_gives_up_on_a_client_that_does_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "STOP_GRACE_S", 0.2)
 
-    async def scenario() -> None:
-        node = Node(settings(tmp_path))
-        await node.start()
-        async with await Wire.to(node) as wire, await Wire.to(node) as deaf:
-            await create_topic(wire, "t")
-            for _ in range(30):
-                await wire.ask(produce("t", batch_of(bytes(1_000_000))), 9)
-            deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
-            deaf.send(fetch("t", 0, partition_max_bytes=1 << 25, max_bytes=1 << 25), 12)
-            await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
-            await node.stop()
-            assert not node.is_stuck
-            assert not node.listener.connections
-
-    asyncio.run(scenario())
+    node = Node(settings(tmp_path))
+    await node.start()
+    async with await Wire.to(node) as wire, await Wire.to(node) as deaf:
+        await create_topic(wire, "t")
+        for _ in range(30):
+            await wire.ask(produce("t", batch_of(bytes(1_000_000))), 9)
+        deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        deaf.send(fetch("t", 0, partition_max_bytes=1 << 25, max_bytes=1 << 25), 12)
+        await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
+        await node.stop()
+        assert not node.is_stuck
+        assert not node.listener.connections
 
 
-def test_a_node_that_lost_its_disk_can_still_be_stopped(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="1")
-            await wire.ask(produce("t", batch_of(b"x")), 9)
-            before = Belongings.now()
-            disk.power_off()
-            wire.send(produce("t", batch_of(b"x")), 9)
-            await node.stop()
-        assert not any("walrus" in thread for thread in Belongings.now().threads)
-        assert len(Belongings.now().tasks) <= len(before.tasks)
-
-    asyncio.run(scenario())
+async def test_a_node_that_lost_its_disk_can_still_be_stopped(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        await wire.ask(produce("t", batch_of(b"x")), 9)
+        before = Belongings.now()
+        disk.power_off()
+        wire.send(produce("t", batch_of(b"x")), 9)
+        await node.stop()
+    assert not any("walrus" in thread for thread in Belongings.now().threads)
+    assert len(Belongings.now().tasks) <= len(before.tasks)
 
 
-def test_a_node_cannot_be_started_twice(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            with pytest.raises(RuntimeError, match="create a new Node"):
-                await node.start()
-            async with await Wire.to(node) as wire:
-                await wire.ask(HELLO, 3)
+async def test_a_node_cannot_be_started_twice(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
         with pytest.raises(RuntimeError, match="create a new Node"):
             await node.start()
-
-    asyncio.run(scenario())
-
-
-def test_a_stopped_node_refuses_connections(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        node = Node(settings(tmp_path, listen=free_address(), http_listen=free_address()))
+        async with await Wire.to(node) as wire:
+            await wire.ask(HELLO, 3)
+    with pytest.raises(RuntimeError, match="create a new Node"):
         await node.start()
-        await node.stop()
-        with pytest.raises(ConnectionRefusedError):
-            await asyncio.open_connection(*node.listen_address)
-        with pytest.raises(ConnectionRefusedError):
-            await asyncio.open_connection(*node.http_address)
 
-    asyncio.run(scenario())
+
+async def test_a_stopped_node_refuses_connections(tmp_path: Path) -> None:
+    node = Node(settings(tmp_path, listen=free_address(), http_listen=free_address()))
+    await node.start()
+    await node.stop()
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(*node.listen_address)
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(*node.http_address)
 
 
 def test_a_normal_run_logs_nothing_above_info(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

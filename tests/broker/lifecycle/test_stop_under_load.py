@@ -67,30 +67,27 @@ class _Load:
                 self.cut_answers += bool(end.partial)
 
 
-def test_stops_under_load_lose_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        load = _Load()
-        for _ in range(STOPS):
-            node = Node(settings(tmp_path, monitor_check_ms=2))
-            await node.start()
-            if "t" not in node.image.topics_by_name:
-                async with await Wire.to(node) as wire:
-                    await create_topic(wire, "t", walrus_segment_entries="20")
-            clients = [asyncio.create_task(load.write(node)) for _ in range(PRODUCERS)]
-            clients += [asyncio.create_task(load.read(node)) for _ in range(CONSUMERS)]
-            await until(lambda: node.metrics.entries_appended > ENTRIES_BEFORE_STOP)  # noqa: B023
-            await node.stop()
-            assert not node.is_stuck
-            await asyncio.gather(*clients)
-            assert all(partition.is_gone for partition in node.led)
-        assert load.cut_answers == 0
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            found = await read_all(wire, "t")
-            check_chain(node, "t", found)
-            assert load.acknowledged.items() <= dict(found).items()
-            assert load.seen.items() <= dict(found).items()
-            assert len({value for _, value in found}) == len(found)
-
-    asyncio.run(scenario())
+async def test_stops_under_load_lose_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    load = _Load()
+    for _ in range(STOPS):
+        node = Node(settings(tmp_path, monitor_check_ms=2))
+        await node.start()
+        if "t" not in node.image.topics_by_name:
+            async with await Wire.to(node) as wire:
+                await create_topic(wire, "t", walrus_segment_entries="20")
+        clients = [asyncio.create_task(load.write(node)) for _ in range(PRODUCERS)]
+        clients += [asyncio.create_task(load.read(node)) for _ in range(CONSUMERS)]
+        await until(lambda: node.metrics.entries_appended > ENTRIES_BEFORE_STOP)  # noqa: B023
+        await node.stop()
+        assert not node.is_stuck
+        await asyncio.gather(*clients)
+        assert all(partition.is_gone for partition in node.led)
+    assert load.cut_answers == 0
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        found = await read_all(wire, "t")
+        check_chain(node, "t", found)
+        assert load.acknowledged.items() <= dict(found).items()
+        assert load.seen.items() <= dict(found).items()
+        assert len({value for _, value in found}) == len(found)
     ours = [record for record in caplog.records if record.name.startswith("walrusmq")]
     assert [record.getMessage() for record in ours if record.levelno >= logging.WARNING] == []

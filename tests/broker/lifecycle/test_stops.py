@@ -29,48 +29,42 @@ async def put(wire: Wire, value: bytes) -> None:
     assert only_partition(await wire.ask(produce("t", batch_of(value)), 9)).error_code == 0
 
 
-def test_a_stop_returns_on_a_hung_disk_but_keeps_the_folder_locked(
+async def test_a_stop_returns_on_a_hung_disk_but_keeps_the_folder_locked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(node_module, "MAX_STOP_S", 0.3)
 
-    async def scenario() -> None:
-        disk = CrashDisk(tmp_path)
-        node = Node(settings(tmp_path), files=disk)
-        await node.start()
-        async with await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await put(wire, b"kept")
-            with disk.held("fdatasync"):
-                wire.send(produce("t", batch_of(b"not acknowledged")), 9)
-                await until(lambda: node.metrics.entries_appended == 2)
-                await node.stop()
-                assert node.is_stuck
-                with pytest.raises(FolderInUse):
-                    await Node(settings(tmp_path)).start()
-        while node.is_stuck:
+    disk = CrashDisk(tmp_path)
+    node = Node(settings(tmp_path), files=disk)
+    await node.start()
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await put(wire, b"kept")
+        with disk.held("fdatasync"):
+            wire.send(produce("t", batch_of(b"not acknowledged")), 9)
+            await until(lambda: node.metrics.entries_appended == 2)
             await node.stop()
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            assert (0, b"kept") in await read_all(wire, "t")
+            assert node.is_stuck
+            with pytest.raises(FolderInUse):
+                await Node(settings(tmp_path)).start()
+    while node.is_stuck:
+        await node.stop()
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        assert (0, b"kept") in await read_all(wire, "t")
 
-    asyncio.run(scenario())
 
-
-def test_a_stop_does_not_wait_for_a_lost_majority(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes:
-            node = nodes[2]
-            async with await Wire.to(node) as wire:
-                await create_topic(wire, "t", 3)
-                led = next(each for each in (node.led.get("t", index) for index in range(3)) if each is not None)
-                cut_off(node)
-                rollover = node.rollovers.begin(led, "recovery")
-                await until(lambda: bool(node.log._forwarding.tasks))
-                await node.stop()
-                assert rollover.done()
-                assert not node.is_stuck, "the stop ran into its time limit"
-
-    asyncio.run(scenario())
+async def test_a_stop_does_not_wait_for_a_lost_majority(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as nodes:
+        node = nodes[2]
+        async with await Wire.to(node) as wire:
+            await create_topic(wire, "t", 3)
+            led = next(each for each in (node.led.get("t", index) for index in range(3)) if each is not None)
+            cut_off(node)
+            rollover = node.rollovers.begin(led, "recovery")
+            await until(lambda: bool(node.log._forwarding.tasks))
+            await node.stop()
+            assert rollover.done()
+            assert not node.is_stuck, "the stop ran into its time limit"
 
 
 def cut_off(node: Node) -> None:
@@ -84,38 +78,35 @@ def cut_off(node: Node) -> None:
     peers.forward = peers.transport.request = never
 
 
-def test_a_graceful_stop_causes_no_warnings_on_other_nodes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_graceful_stop_causes_no_warnings_on_other_nodes(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.DEBUG, "walrusmq.transport")
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as (_, two, _):
-            caplog.clear()
-            await two.stop()
-            await until(lambda: sum("no control connection to node 2" in each for each in caplog.messages) >= 2)
-        assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as (_, two, _):
+        caplog.clear()
+        await two.stop()
+        await until(lambda: sum("no control connection to node 2" in each for each in caplog.messages) >= 2)
+    assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-def test_a_stopping_node_hands_over_its_active_partitions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stopping_node_hands_over_its_active_partitions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            await until(lambda: any(node.led.get("t", 0) for node in nodes))
-            last = next(node for node in nodes if node.led.get("t", 0))
-            async with await Wire.to(last) as direct:
-                await put(direct, b"x")
-            rest = [node for node in nodes if node is not last]
-            await last.stop()
-            await until(lambda: any(node.led.get("t", 0) for node in rest))
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        await until(lambda: any(node.led.get("t", 0) for node in nodes))
+        last = next(node for node in nodes if node.led.get("t", 0))
+        async with await Wire.to(last) as direct:
+            await put(direct, b"x")
+        rest = [node for node in nodes if node is not last]
+        await last.stop()
+        await until(lambda: any(node.led.get("t", 0) for node in rest))
 
 
-@pytest.mark.asyncio
 async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
     files, logs, in_pairs = CountedFiles(), 32, threading.Barrier(2, timeout=PATIENCE_S)
@@ -132,7 +123,6 @@ async def test_a_stop_syncs_many_logs_concurrently(tmp_path: Path, monkeypatch: 
     assert (node.store.counters.syncs, node.store.counters.failed_syncs) == (logs, 0)
 
 
-@pytest.mark.asyncio
 async def test_a_stop_leaves_slow_removals_to_the_next_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_module, "MAX_STOP_S", 30.0)
     monkeypatch.setattr(store, "STOP_REMOVALS_S", 0.0)

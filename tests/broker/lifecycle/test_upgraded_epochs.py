@@ -18,8 +18,6 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 
-pytestmark = pytest.mark.asyncio
-
 SEGMENTS = 12
 """Enough for the epochs of the two releases to overlap."""
 

@@ -1,6 +1,5 @@
 """The cost of a fetch is limited, whatever it asks for and whether or not its client reads."""
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -21,46 +20,40 @@ def named(*partitions: WantedPartition) -> dict[PartitionKey, WantedPartition]:
     return {(each.topic, each.index): each for each in partitions}
 
 
-def test_the_last_entry_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            for value in (b"first", b"second"):
-                await wire.ask(produce("t", batch_of(value)), 9)
-            parts = [FetchPartition(partition=0, fetch_offset=n % 2, partition_max_bytes=1 << 20) for n in range(1000)]
-            request = fetch("t", 0)
-            request.topics[0].partitions = parts
-            answer = await wire.ask(request, 11)
-            (part,) = answer.responses[0].partitions
-            assert part.records[:8] == bytes(7) + b"\x01"
-
-    asyncio.run(scenario())
+async def test_the_last_entry_wins_for_a_duplicate_partition(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        for value in (b"first", b"second"):
+            await wire.ask(produce("t", batch_of(value)), 9)
+        parts = [FetchPartition(partition=0, fetch_offset=n % 2, partition_max_bytes=1 << 20) for n in range(1000)]
+        request = fetch("t", 0)
+        request.topics[0].partitions = parts
+        answer = await wire.ask(request, 11)
+        (part,) = answer.responses[0].partitions
+        assert part.records[:8] == bytes(7) + b"\x01"
 
 
-def test_small_reads_of_many_partitions_are_not_all_buffered_for_a_stalled_client(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", 1000)
-            batch = batch_of(bytes(30_000))
-            for index in range(1000):
-                wire.send(produce("t", batch, partition=index), 9)
-            for _ in range(1000):
-                await wire.receive_frame()
-            (connection,) = node.listener.connections
-            wire.writer.transport.pause_reading()
-            parts = [FetchPartition(partition=n, fetch_offset=0, partition_max_bytes=1 << 15) for n in range(1000)]
-            request = FetchRequest(
-                min_bytes=1, max_bytes=1 << 30, topics=[FetchTopic(topic="t", partitions=parts)], max_wait_ms=0
-            )
-            wire.send(request, 11)
-            await until(lambda: connection.outgoing.is_sending and connection.outgoing.is_paused)
-            assert connection._transport is not None
-            assert connection._transport.get_write_buffer_size() <= 2 * REFILL_BYTES
-            wire.writer.transport.resume_reading()
-            answer = await wire.receive(request, 11)
-            assert [len(part.records) for part in answer.responses[0].partitions] == [len(batch)] * 1000
-
-    asyncio.run(scenario())
+async def test_small_reads_of_many_partitions_are_not_all_buffered_for_a_stalled_client(tmp_path: Path) -> None:
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 1000)
+        batch = batch_of(bytes(30_000))
+        for index in range(1000):
+            wire.send(produce("t", batch, partition=index), 9)
+        for _ in range(1000):
+            await wire.receive_frame()
+        (connection,) = node.listener.connections
+        wire.writer.transport.pause_reading()
+        parts = [FetchPartition(partition=n, fetch_offset=0, partition_max_bytes=1 << 15) for n in range(1000)]
+        request = FetchRequest(
+            min_bytes=1, max_bytes=1 << 30, topics=[FetchTopic(topic="t", partitions=parts)], max_wait_ms=0
+        )
+        wire.send(request, 11)
+        await until(lambda: connection.outgoing.is_sending and connection.outgoing.is_paused)
+        assert connection._transport is not None
+        assert connection._transport.get_write_buffer_size() <= 2 * REFILL_BYTES
+        wire.writer.transport.resume_reading()
+        answer = await wire.receive(request, 11)
+        assert [len(part.records) for part in answer.responses[0].partitions] == [len(batch)] * 1000
 
 
 def test_a_session_that_grows_past_the_limit_ends(monkeypatch: pytest.MonkeyPatch) -> None:

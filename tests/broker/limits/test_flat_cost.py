@@ -105,15 +105,12 @@ def test_producing_costs_the_same_after_one_and_after_five_hundred_segments(tmp_
     assert_same(asyncio.run(cost(FEW_SEGMENTS)), asyncio.run(cost(MANY_SEGMENTS)))
 
 
-def test_reading_costs_the_same_from_the_middle_of_a_long_chain_and_from_its_end(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with counted_node(tmp_path, walrus_segment_entries="1") as (node, files, wire):
-            await seal(node, wire, MANY_SEGMENTS)
-            last = await cost_of_reading(files, wire, 2 * MANY_SEGMENTS - 2)
-            assert_same(last, await cost_of_reading(files, wire, MANY_SEGMENTS))
-            assert_same(last, await cost_of_reading(files, wire, 0))
-
-    asyncio.run(scenario())
+async def test_reading_costs_the_same_from_the_middle_of_a_long_chain_and_from_its_end(tmp_path: Path) -> None:
+    async with counted_node(tmp_path, walrus_segment_entries="1") as (node, files, wire):
+        await seal(node, wire, MANY_SEGMENTS)
+        last = await cost_of_reading(files, wire, 2 * MANY_SEGMENTS - 2)
+        assert_same(last, await cost_of_reading(files, wire, MANY_SEGMENTS))
+        assert_same(last, await cost_of_reading(files, wire, 0))
 
 
 def test_reading_costs_the_same_from_a_short_chain_and_from_a_long_one(tmp_path: Path) -> None:
@@ -126,39 +123,33 @@ def test_reading_costs_the_same_from_a_short_chain_and_from_a_long_one(tmp_path:
     assert_same(asyncio.run(cost(FEW_SEGMENTS)), asyncio.run(cost(MANY_SEGMENTS)))
 
 
-def test_a_request_for_one_partition_makes_one_write_and_shares_its_sync(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with counted_node(tmp_path) as (_, files, wire):
-            work = await cost_of_produce(files, wire)
-            assert work.disk == {"pwrite": REQUESTS, "fdatasync": REQUESTS}
-            with counted(files) as work:
-                with files.sync_lock:
-                    written = files.calls["pwrite"]
-                    for _ in range(REQUESTS):
-                        wire.send(produce("t", batch_of(b"x")), 9)
-                    await until(lambda: files.calls["pwrite"] >= written + REQUESTS)
+async def test_a_request_for_one_partition_makes_one_write_and_shares_its_sync(tmp_path: Path) -> None:
+    async with counted_node(tmp_path) as (_, files, wire):
+        work = await cost_of_produce(files, wire)
+        assert work.disk == {"pwrite": REQUESTS, "fdatasync": REQUESTS}
+        with counted(files) as work:
+            with files.sync_lock:
+                written = files.calls["pwrite"]
                 for _ in range(REQUESTS):
-                    await wire.receive(produce("t", None), 9)
-            assert work.disk["pwrite"] == REQUESTS
-            assert work.disk["fdatasync"] <= 3
+                    wire.send(produce("t", batch_of(b"x")), 9)
+                await until(lambda: files.calls["pwrite"] >= written + REQUESTS)
+            for _ in range(REQUESTS):
+                await wire.receive(produce("t", None), 9)
+        assert work.disk["pwrite"] == REQUESTS
+        assert work.disk["fdatasync"] <= 3
 
-    asyncio.run(scenario())
 
-
-def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        files = CountedFiles()
-        async with (
-            running_node(
-                tmp_path, files=files, monitor_check_ms=1, log_retention_check_interval_ms=1, log_cleaner_backoff_ms=1
-            ) as node,
-            await Wire.to(node) as wire,
-        ):
-            await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
-            await put(wire, 100, 100)
-            before = files.calls.copy()
-            with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
-                await until(lambda: checks.call_count > 50)
-            assert files.calls == before
-
-    asyncio.run(scenario())
+async def test_an_idle_node_touches_no_file(tmp_path: Path) -> None:
+    files = CountedFiles()
+    async with (
+        running_node(
+            tmp_path, files=files, monitor_check_ms=1, log_retention_check_interval_ms=1, log_cleaner_backoff_ms=1
+        ) as node,
+        await Wire.to(node) as wire,
+    ):
+        await create_topic(wire, "t", 100, retention_ms=CENTURY_MS)
+        await put(wire, 100, 100)
+        before = files.calls.copy()
+        with patch.object(node.partitions.retention, "apply", wraps=node.partitions.retention.apply) as checks:
+            await until(lambda: checks.call_count > 50)
+        assert files.calls == before

@@ -79,27 +79,24 @@ def with_longest(cls: type, version: int, place: Place) -> Any:
 
 
 @pytest.mark.parametrize("which", [min, max])
-def test_maximum_length_strings_are_handled_and_do_not_break_listings(
+async def test_maximum_length_strings_are_handled_and_do_not_break_listings(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, which: Any
 ) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
-            await make_coordinator(wire)
-            await create_topic(wire, "t")
-            for key in sorted({key for key, _ in ROUTES}):
-                version = which(version for each, version in ROUTES if each == key)
-                for place in texts_of(API_BY_KEY[key].request, version):
-                    request = with_longest(API_BY_KEY[key].request, version, place)
-                    try:
-                        await wire.ask(request, version)
-                    except asyncio.IncompleteReadError:
-                        pytest.fail(f"{API_BY_KEY[key].name} v{version} with a long {place} isn't answered")
-            groups = [group.group_id for group in (await wire.ask(ListGroupsRequest(), 5)).groups]
-            assert len(groups) >= 1
-            wanted = [OffsetFetchRequestGroup(group_id=group_id, topics=None) for group_id in groups]
-            assert len((await wire.ask(DescribeGroupsRequest(groups=groups), 6)).groups) == len(groups)
-            assert len((await wire.ask(OffsetFetchRequest(groups=wanted), 9)).groups) == len(groups)
-            assert [topic.name for topic in (await wire.ask(MetadataRequest(topics=None), 12)).topics][-1] == "t"
-        assert not [line.getMessage() for line in caplog.records if line.levelno >= logging.ERROR]
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        for key in sorted({key for key, _ in ROUTES}):
+            version = which(version for each, version in ROUTES if each == key)
+            for place in texts_of(API_BY_KEY[key].request, version):
+                request = with_longest(API_BY_KEY[key].request, version, place)
+                try:
+                    await wire.ask(request, version)
+                except asyncio.IncompleteReadError:
+                    pytest.fail(f"{API_BY_KEY[key].name} v{version} with a long {place} isn't answered")
+        groups = [group.group_id for group in (await wire.ask(ListGroupsRequest(), 5)).groups]
+        assert len(groups) >= 1
+        wanted = [OffsetFetchRequestGroup(group_id=group_id, topics=None) for group_id in groups]
+        assert len((await wire.ask(DescribeGroupsRequest(groups=groups), 6)).groups) == len(groups)
+        assert len((await wire.ask(OffsetFetchRequest(groups=wanted), 9)).groups) == len(groups)
+        assert [topic.name for topic in (await wire.ask(MetadataRequest(topics=None), 12)).topics][-1] == "t"
+    assert not [line.getMessage() for line in caplog.records if line.levelno >= logging.ERROR]

@@ -29,7 +29,7 @@ class SlowedClock(SystemClock):
 
 
 @pytest.mark.parametrize(("acks", "clients"), [(None, 1), (0, 1), (1, 1), (1, 20)])
-def test_pipelined_requests_are_handled_in_short_turns(
+async def test_pipelined_requests_are_handled_in_short_turns(
     acks: int | None, clients: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turn = 0
@@ -40,47 +40,41 @@ def test_pipelined_requests_are_handled_in_short_turns(
         handled[turn] += 1
         handle(self, *of_request)
 
-    async def scenario() -> None:
-        loop = asyncio.get_running_loop()
+    loop = asyncio.get_running_loop()
 
-        def tick() -> None:
-            nonlocal turn
-            turn += 1
-            loop.call_soon(tick)
+    def tick() -> None:
+        nonlocal turn
+        turn += 1
+        loop.call_soon(tick)
 
-        async with AsyncExitStack() as stack:
-            node = await stack.enter_async_context(running_node(tmp_path, clock=SlowedClock(), fsync="never"))
-            wires = [await stack.enter_async_context(await Wire.to(node)) for _ in range(clients)]
-            await create_topic(wires[0], "t")
-            monkeypatch.setattr(Dispatcher, "handle", counted)
-            tick()
-            request: Any = fetch("t", 0) if acks is None else produce("t", batch_of(b"x"), acks=acks)
-            for wire in wires:
-                wire.writer.write(wire.frame(request, 12) * (REQUESTS // clients))
-            for wire in wires if acks != 0 else ():
-                for _ in range(REQUESTS // clients):
-                    await wire.receive(request, 12)
-            await until(lambda: sum(handled.values()) == REQUESTS)
-
-    asyncio.run(scenario())
+    async with AsyncExitStack() as stack:
+        node = await stack.enter_async_context(running_node(tmp_path, clock=SlowedClock(), fsync="never"))
+        wires = [await stack.enter_async_context(await Wire.to(node)) for _ in range(clients)]
+        await create_topic(wires[0], "t")
+        monkeypatch.setattr(Dispatcher, "handle", counted)
+        tick()
+        request: Any = fetch("t", 0) if acks is None else produce("t", batch_of(b"x"), acks=acks)
+        for wire in wires:
+            wire.writer.write(wire.frame(request, 12) * (REQUESTS // clients))
+        for wire in wires if acks != 0 else ():
+            for _ in range(REQUESTS // clients):
+                await wire.receive(request, 12)
+        await until(lambda: sum(handled.values()) == REQUESTS)
     assert max(handled.values()) <= SLICE_S / 0.001 + 2
 
 
-def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, max_unanswered_requests=20) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            partition = node.led.find("t", 0, -1)
-            partition.stop()
-            frames = [wire.frame(produce("t", batch_of(b"%d" % n), acks=0), 9) for n in range(REQUESTS)]
-            wire.writer.write(b"".join(frames))
-            appends = node.store.appends
-            await until(lambda: appends.waiting_batches == 20 and bool(node.listener.memory.kept_bytes))
-            wire.send(produce("t", batch_of(b"last")), 9)
-            node.rollovers.begin(partition, "entries")
-            answer = await wire.receive(ProduceRequest(), 9)
-            assert answer.responses[0].partition_responses[0].base_offset == REQUESTS
-            assert appends.waiting_batches == appends.waiting_bytes == node.listener.memory.kept_bytes == 0
-            assert await read_all(wire, "t") == [*((n, b"%d" % n) for n in range(REQUESTS)), (REQUESTS, b"last")]
-
-    asyncio.run(scenario())
+async def test_an_acks_0_producer_gets_backpressure_during_a_rollover(tmp_path: Path) -> None:
+    async with running_node(tmp_path, max_unanswered_requests=20) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        partition = node.led.find("t", 0, -1)
+        partition.stop()
+        frames = [wire.frame(produce("t", batch_of(b"%d" % n), acks=0), 9) for n in range(REQUESTS)]
+        wire.writer.write(b"".join(frames))
+        appends = node.store.appends
+        await until(lambda: appends.waiting_batches == 20 and bool(node.listener.memory.kept_bytes))
+        wire.send(produce("t", batch_of(b"last")), 9)
+        node.rollovers.begin(partition, "entries")
+        answer = await wire.receive(ProduceRequest(), 9)
+        assert answer.responses[0].partition_responses[0].base_offset == REQUESTS
+        assert appends.waiting_batches == appends.waiting_bytes == node.listener.memory.kept_bytes == 0
+        assert await read_all(wire, "t") == [*((n, b"%d" % n) for n in range(REQUESTS)), (REQUESTS, b"last")]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 from collections import Counter
 from collections.abc import Sequence
@@ -37,7 +36,7 @@ async def use_and_delete_a_topic(nodes: Sequence[Node]) -> None:
     await until(lambda: not any(node.listener.connections or node.partitions.hand_overs._successors for node in nodes))
 
 
-def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:
+async def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) -> None:
     async def scenario() -> Counter[str]:
         async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
             gc.collect()
@@ -52,4 +51,4 @@ def test_closed_partitions_and_groups_leave_no_reference_cycles(tmp_path: Path) 
                 gc.set_debug(0)
                 gc.garbage.clear()
 
-    assert asyncio.run(scenario()) == {}
+    assert await scenario() == {}

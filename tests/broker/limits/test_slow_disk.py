@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
 import time
@@ -66,20 +65,17 @@ async def make_slow(wire: Wire, files: StallingFiles, topic: str = "t") -> None:
     files.stall_s = 0.0
 
 
-def test_the_event_loop_only_waits_for_the_first_stalled_write(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = StallingFiles()
-        async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            files.stall_s = STALL_S
-            for number in range(4):
-                wire.send(produce("t", batch_of(b"%d" % number)), VERSION)
-            assert [part.base_offset for part in await _receive(wire, 4)] == [0, 1, 2, 3]
-            assert files.loop_stalls == 1
-            files.stall_s = 0.0
-            assert [value for _, value in await read_all(wire, "t")] == [b"0", b"1", b"2", b"3"]
-
-    asyncio.run(run())
+async def test_the_event_loop_only_waits_for_the_first_stalled_write(tmp_path: Path) -> None:
+    files = StallingFiles()
+    async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        files.stall_s = STALL_S
+        for number in range(4):
+            wire.send(produce("t", batch_of(b"%d" % number)), VERSION)
+        assert [part.base_offset for part in await _receive(wire, 4)] == [0, 1, 2, 3]
+        assert files.loop_stalls == 1
+        files.stall_s = 0.0
+        assert [value for _, value in await read_all(wire, "t")] == [b"0", b"1", b"2", b"3"]
 
 
 class WatchedFiles(OsFiles):
@@ -127,39 +123,33 @@ class WatchedFiles(OsFiles):
         super().remove_tree(path)
 
 
-def test_files_are_never_created_synced_or_removed_on_the_event_loop(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = WatchedFiles()
-        checks = {"monitor_check_ms": 20, "log_retention_check_interval_ms": 20, "log_cleaner_backoff_ms": 20}
-        async with running_node(tmp_path, files=files, **checks) as node, await Wire.to(node) as wire:
-            files.made_on_loop.clear()
-            await create_topic(wire, "short", walrus_segment_entries="2", retention_bytes="0")
-            await create_topic(wire, "compacted", walrus_segment_entries="2", cleanup_policy="compact")
-            for _ in range(9):
-                keyed = encode_batch([Record(0, 1_700_000_000_000, b"key", b"value", ())])
-                for topic in ("short", "compacted"):
-                    assert only_partition(await wire.ask(produce(topic, keyed), VERSION)).error_code == 0
-            await until(lambda: node.led.find("short", 0, -1).log_start_offset > 0)
-            await until(lambda: node.metrics.compactions > 0)
-            await wire.ask(DeleteTopicsRequest(topic_names=["short"], timeout_ms=10_000), 5)
-            assert files.made_on_loop == set()
-
-    asyncio.run(run())
+async def test_files_are_never_created_synced_or_removed_on_the_event_loop(tmp_path: Path) -> None:
+    files = WatchedFiles()
+    checks = {"monitor_check_ms": 20, "log_retention_check_interval_ms": 20, "log_cleaner_backoff_ms": 20}
+    async with running_node(tmp_path, files=files, **checks) as node, await Wire.to(node) as wire:
+        files.made_on_loop.clear()
+        await create_topic(wire, "short", walrus_segment_entries="2", retention_bytes="0")
+        await create_topic(wire, "compacted", walrus_segment_entries="2", cleanup_policy="compact")
+        for _ in range(9):
+            keyed = encode_batch([Record(0, 1_700_000_000_000, b"key", b"value", ())])
+            for topic in ("short", "compacted"):
+                assert only_partition(await wire.ask(produce(topic, keyed), VERSION)).error_code == 0
+        await until(lambda: node.led.find("short", 0, -1).log_start_offset > 0)
+        await until(lambda: node.metrics.compactions > 0)
+        await wire.ask(DeleteTopicsRequest(topic_names=["short"], timeout_ms=10_000), 5)
+        assert files.made_on_loop == set()
 
 
-def test_taking_over_a_partition_makes_no_blocking_disk_calls_on_the_event_loop(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = WatchedFiles()
-        async with three_nodes(tmp_path, files=files, lease_ms=60_000) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                await create_topic(wire, "t")
-            files.made_on_loop.clear()
-            for offset in range(6):
-                assert await put(nodes, "t", b"x") == offset
-                await roll(nodes, "t", leading(nodes, "t").node_id % 3 + 1)
-            assert files.made_on_loop == set()
-
-    asyncio.run(run())
+async def test_taking_over_a_partition_makes_no_blocking_disk_calls_on_the_event_loop(tmp_path: Path) -> None:
+    files = WatchedFiles()
+    async with three_nodes(tmp_path, files=files, lease_ms=60_000) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await create_topic(wire, "t")
+        files.made_on_loop.clear()
+        for offset in range(6):
+            assert await put(nodes, "t", b"x") == offset
+            await roll(nodes, "t", leading(nodes, "t").node_id % 3 + 1)
+        assert files.made_on_loop == set()
 
 
 async def _receive(wire: Wire, count: int) -> list[Any]:
@@ -168,85 +158,73 @@ async def _receive(wire: Wire, count: int) -> list[Any]:
 
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
-def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
+async def test_all_fsync_and_acks_modes_work_during_and_after_a_slowdown(
     tmp_path: Path, acks: int, fsync: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def run() -> None:
-        files = StallingFiles()
-        async with running_node(tmp_path, files=files, fsync=fsync) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await make_slow(wire, files)
-            for number in range(1, 4):
-                request = produce("t", batch_of(b"x"), acks=acks)
-                assert only_partition(await wire.ask(request, VERSION)).base_offset == number
-            assert node.store.slow_writes.is_slow()
-            monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
-            for number in range(4, 7):
-                request = produce("t", batch_of(b"x"), acks=acks)
-                assert only_partition(await wire.ask(request, VERSION)).base_offset == number
-            assert not node.store.slow_writes.is_slow()
-            assert node.metrics.entries_appended == 7
-            assert len(await read_all(wire, "t")) == 7
-
-    asyncio.run(run())
+    files = StallingFiles()
+    async with running_node(tmp_path, files=files, fsync=fsync) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await make_slow(wire, files)
+        for number in range(1, 4):
+            request = produce("t", batch_of(b"x"), acks=acks)
+            assert only_partition(await wire.ask(request, VERSION)).base_offset == number
+        assert node.store.slow_writes.is_slow()
+        monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
+        for number in range(4, 7):
+            request = produce("t", batch_of(b"x"), acks=acks)
+            assert only_partition(await wire.ask(request, VERSION)).base_offset == number
+        assert not node.store.slow_writes.is_slow()
+        assert node.metrics.entries_appended == 7
+        assert len(await read_all(wire, "t")) == 7
 
 
-def test_acks_0_stays_in_order_and_gets_backpressure(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = StallingFiles()
-        async with (
-            running_node(tmp_path, files=files, max_unanswered_requests=20) as node,
-            await Wire.to(node) as wire,
-            await Wire.to(node) as reader,
-        ):
-            await create_topic(wire, "t")
-            await make_slow(wire, files)
-            files.gate.clear()
-            for number in range(200):
-                wire.send(produce("t", batch_of(b"%d" % number), acks=0), VERSION)
-            await until(lambda: node.store.appends.waiting_batches == 20 and bool(node.listener.memory.kept_bytes))
-            files.gate.set()
-            await until(lambda: node.led.by_name["t"][0].high_watermark == 201)
-            read = [value for _, value in await read_all(reader, "t")]
-            assert read == [b"first", *(b"%d" % number for number in range(200))]
-
-    asyncio.run(run())
+async def test_acks_0_stays_in_order_and_gets_backpressure(tmp_path: Path) -> None:
+    files = StallingFiles()
+    async with (
+        running_node(tmp_path, files=files, max_unanswered_requests=20) as node,
+        await Wire.to(node) as wire,
+        await Wire.to(node) as reader,
+    ):
+        await create_topic(wire, "t")
+        await make_slow(wire, files)
+        files.gate.clear()
+        for number in range(200):
+            wire.send(produce("t", batch_of(b"%d" % number), acks=0), VERSION)
+        await until(lambda: node.store.appends.waiting_batches == 20 and bool(node.listener.memory.kept_bytes))
+        files.gate.set()
+        await until(lambda: node.led.by_name["t"][0].high_watermark == 201)
+        read = [value for _, value in await read_all(reader, "t")]
+        assert read == [b"first", *(b"%d" % number for number in range(200))]
 
 
-def test_rollovers_on_a_slow_disk_lose_and_duplicate_nothing(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = StallingFiles()
-        async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", walrus_segment_entries="20")
-            await make_slow(wire, files)
-            files.stall_s = 0.001
-            expected = []
-            for number in range(100):
-                value = b"%d" % number
-                expected.append(value)
-                wire.send(produce("t", batch_of(value, producer=Producer(7, 0, number))), VERSION)
-            for part in await _receive(wire, 100):
-                assert part.error_code == 0
-            files.stall_s = 0.0
-            assert len(node.led.by_name["t"][0].chain) > 1
-            assert [value for _, value in await read_all(wire, "t")] == [b"first", *expected]
-
-    asyncio.run(run())
+async def test_rollovers_on_a_slow_disk_lose_and_duplicate_nothing(tmp_path: Path) -> None:
+    files = StallingFiles()
+    async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="20")
+        await make_slow(wire, files)
+        files.stall_s = 0.001
+        expected = []
+        for number in range(100):
+            value = b"%d" % number
+            expected.append(value)
+            wire.send(produce("t", batch_of(value, producer=Producer(7, 0, number))), VERSION)
+        for part in await _receive(wire, 100):
+            assert part.error_code == 0
+        files.stall_s = 0.0
+        assert len(node.led.by_name["t"][0].chain) > 1
+        assert [value for _, value in await read_all(wire, "t")] == [b"first", *expected]
 
 
-def test_a_batch_that_times_out_during_a_slow_write_is_still_stored(tmp_path: Path) -> None:
-    async def run() -> None:
-        files = StallingFiles()
-        async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await make_slow(wire, files)
-            files.gate.clear()
-            request = produce("t", batch_of(b"late"))
-            request.timeout_ms = 50
-            part = only_partition(await wire.ask(request, VERSION))
-            assert part.error_code == ErrorCode.REQUEST_TIMED_OUT
-            files.gate.set()
-            await until(lambda: node.led.by_name["t"][0].high_watermark == 2)
-            assert only_partition(await wire.ask(produce("t", batch_of(b"x")), VERSION)).base_offset == 2
-
-    asyncio.run(run())
+async def test_a_batch_that_times_out_during_a_slow_write_is_still_stored(tmp_path: Path) -> None:
+    files = StallingFiles()
+    async with running_node(tmp_path, files=files) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await make_slow(wire, files)
+        files.gate.clear()
+        request = produce("t", batch_of(b"late"))
+        request.timeout_ms = 50
+        part = only_partition(await wire.ask(request, VERSION))
+        assert part.error_code == ErrorCode.REQUEST_TIMED_OUT
+        files.gate.set()
+        await until(lambda: node.led.by_name["t"][0].high_watermark == 2)
+        assert only_partition(await wire.ask(produce("t", batch_of(b"x")), VERSION)).base_offset == 2

@@ -13,7 +13,6 @@ from walrusmq.broker.metadata.commands import DeleteTopic, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage
 
 
-@pytest.mark.asyncio
 async def test_only_a_name_that_was_in_use_begins_above_epoch_0(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         deleted = await create_topic(wire, "again")

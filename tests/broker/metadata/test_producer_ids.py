@@ -30,36 +30,27 @@ def test_there_is_nothing_to_take_before_the_first_block() -> None:
     assert ProducerIds().take() is None
 
 
-def test_a_block_is_used_up_before_the_next_is_requested() -> None:
-    async def scenario() -> tuple[list[int], int, int]:
-        ids, blocks = ProducerIds(), Blocks()
-        got = [await ids.next(blocks.allocate) for _ in range(BLOCK_SIZE)]
-        given = blocks.given
-        return got, given, await ids.next(blocks.allocate)
-
-    got, given, after = asyncio.run(scenario())
+async def test_a_block_is_used_up_before_the_next_is_requested() -> None:
+    ids, blocks = ProducerIds(), Blocks()
+    got = [await ids.next(blocks.allocate) for _ in range(BLOCK_SIZE)]
+    given = blocks.given
+    got, given, after = got, given, await ids.next(blocks.allocate)
     assert got == list(range(BLOCK_SIZE))
     assert given == 1
     assert after == BLOCK_SIZE
 
 
-def test_concurrent_requests_share_blocks_and_get_unique_ids() -> None:
-    async def scenario() -> tuple[list[int], int]:
-        ids, blocks = ProducerIds(), Blocks()
-        got = await asyncio.gather(*(ids.next(blocks.allocate) for _ in range(BLOCK_SIZE + 500)))
-        return got, blocks.given
-
-    got, given = asyncio.run(scenario())
+async def test_concurrent_requests_share_blocks_and_get_unique_ids() -> None:
+    ids, blocks = ProducerIds(), Blocks()
+    got = await asyncio.gather(*(ids.next(blocks.allocate) for _ in range(BLOCK_SIZE + 500)))
+    got, given = got, blocks.given
     assert sorted(got) == list(range(BLOCK_SIZE + 500))
     assert given == 2
 
 
-def test_a_failed_allocation_fails_one_request_and_is_retried() -> None:
-    async def scenario() -> int:
-        ids, blocks = ProducerIds(), Blocks()
-        blocks.failures = 1
-        with pytest.raises(KafkaStorageError):
-            await ids.next(blocks.allocate)
-        return await ids.next(blocks.allocate)
-
-    assert asyncio.run(scenario()) == 0
+async def test_a_failed_allocation_fails_one_request_and_is_retried() -> None:
+    ids, blocks = ProducerIds(), Blocks()
+    blocks.failures = 1
+    with pytest.raises(KafkaStorageError):
+        await ids.next(blocks.allocate)
+    assert await ids.next(blocks.allocate) == 0

@@ -16,18 +16,18 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError, KafkaStorageError, T
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 
-def test_each_command_has_its_own_outcome() -> None:
+async def test_each_command_has_its_own_outcome() -> None:
     async def propose(command: str) -> str:
         if command == "bad":
             raise TopicAlreadyExists("there")
         return command.upper()
 
-    good, bad, last = asyncio.run(propose_each(propose, ["good", "bad", "last"], 1000, TimeSlicer()))
+    good, bad, last = await propose_each(propose, ["good", "bad", "last"], 1000, TimeSlicer())
     assert (good, last) == ("GOOD", "LAST")
     assert isinstance(bad, TopicAlreadyExists)
 
 
-def test_commands_are_proposed_concurrently() -> None:
+async def test_commands_are_proposed_concurrently() -> None:
     seen: list[int] = []
     all_came = asyncio.Event()
 
@@ -38,40 +38,37 @@ def test_commands_are_proposed_concurrently() -> None:
         await all_came.wait()
         return command
 
-    assert asyncio.run(propose_each(propose, [1, 2, 3], 10_000, TimeSlicer())) == [1, 2, 3]
+    assert await propose_each(propose, [1, 2, 3], 10_000, TimeSlicer()) == [1, 2, 3]
     assert seen == [1, 2, 3]
 
 
-def test_a_slow_proposal_times_out() -> None:
-    async def scenario() -> Any:
-        hold = asyncio.Event()
-        ended = asyncio.Event()
+async def test_a_slow_proposal_times_out() -> None:
+    hold = asyncio.Event()
+    ended = asyncio.Event()
 
-        async def propose(command: Any) -> Any:
-            await hold.wait()
-            ended.set()
-            raise KafkaStorageError("late")
+    async def propose(command: Any) -> Any:
+        await hold.wait()
+        ended.set()
+        raise KafkaStorageError("late")
 
-        outcomes = await propose_each(propose, ["x"], 1, TimeSlicer())
-        hold.set()
-        await ended.wait()
-        return outcomes
-
-    [outcome] = asyncio.run(scenario())
+    outcomes = await propose_each(propose, ["x"], 1, TimeSlicer())
+    hold.set()
+    await ended.wait()
+    [outcome] = outcomes
     assert isinstance(outcome, KafkaError)
     assert outcome.code is ErrorCode.REQUEST_TIMED_OUT
 
 
-def test_an_unexpected_exception_propagates() -> None:
+async def test_an_unexpected_exception_propagates() -> None:
     async def propose(command: Any) -> Any:
         raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
-        asyncio.run(propose_each(propose, ["x"], 1000, TimeSlicer()))
+        await propose_each(propose, ["x"], 1000, TimeSlicer())
 
 
-def test_nothing_is_proposed_for_no_commands() -> None:
-    assert asyncio.run(propose_each(asyncio.sleep, [], 1000, TimeSlicer())) == []
+async def test_nothing_is_proposed_for_no_commands() -> None:
+    assert await propose_each(asyncio.sleep, [], 1000, TimeSlicer()) == []
 
 
 def test_each_resource_has_one_config_lock_that_is_freed_after_use() -> None:

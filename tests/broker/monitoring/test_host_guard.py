@@ -20,7 +20,6 @@ def is_served(host, target="/"):
     return refuse_foreign_name(image, parse_head(f"GET {target} HTTP/1.1\r\nHost: {host}".encode())) is None
 
 
-@pytest.mark.asyncio
 async def test_no_path_answers_a_browser_under_a_foreign_name(tmp_path):
     async with running_node(tmp_path) as node:
         paths = set((await get(node, "/nothing"))[2].splitlines()[1:])

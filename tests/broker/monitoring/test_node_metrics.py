@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, batch_of, create_topic, running_node, until
 from support.embedded_clusters import leading, put, roll, three_nodes
@@ -12,8 +11,6 @@ from support.live_events import get
 
 from walrusmq import Admin
 from walrusmq.broker.node import Node
-
-pytestmark = pytest.mark.asyncio
 
 VALUES = b"a", b"b", b"c"
 BATCH_BYTES = len(batch_of(*VALUES))

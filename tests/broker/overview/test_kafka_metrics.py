@@ -19,8 +19,6 @@ from walrusmq.broker.overview import own_activity
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 
-pytestmark = pytest.mark.asyncio
-
 LAG_SECONDS = "walrus_consumergroup_lag_seconds"
 Samples = dict[tuple[str, ...], float]
 

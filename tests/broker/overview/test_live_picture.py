@@ -13,7 +13,7 @@ from support.live_events import watching
 from walrusmq.broker.overview import live_picture
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
-pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
+pytestmark = pytest.mark.slow
 
 
 async def test_any_node_shows_the_end_offsets_of_all_partitions(tmp_path: Path) -> None:

@@ -22,7 +22,6 @@ from walrusmq.broker.overview.pages import MAX_VIEWERS, MAX_WAITING, STATIC
 from walrusmq.broker.server.http import MAX_CONNECTIONS, HttpRequest
 
 
-@pytest.mark.asyncio
 async def test_the_page_and_its_files_are_served_with_a_strict_policy(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         for path, (body, content_type) in STATIC.items():
@@ -39,7 +38,6 @@ def test_all_paths_are_served_and_the_page_asks_for_no_others() -> None:
     assert "https:" not in page
 
 
-@pytest.mark.asyncio
 async def test_viewers_beyond_the_limit_get_503(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, AsyncExitStack() as stack:
         for _ in range(MAX_VIEWERS):
@@ -51,7 +49,6 @@ async def test_viewers_beyond_the_limit_get_503(tmp_path: Path) -> None:
         assert (await get(node, "/healthz"))[0] == 200
 
 
-@pytest.mark.asyncio
 async def test_probes_are_answered_while_many_requests_wait_for_a_slow_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,7 +68,6 @@ async def test_probes_are_answered_while_many_requests_wait_for_a_slow_page(
         assert sorted({status for status, _, _ in await asyncio.gather(*asking)}) == [200, 503]
 
 
-@pytest.mark.asyncio
 async def test_the_last_records_of_a_topic_come_from_all_nodes(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:

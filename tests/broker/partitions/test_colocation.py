@@ -72,82 +72,68 @@ def holders(node: Node) -> set[int]:
     return {member for facts in node.image.topics_by_name["t"].partitions[0].sealed for member in facts.members}
 
 
-def test_segments_move_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, **SETTINGS) as nodes:
-            await write(nodes)
-            before = await read(leading(nodes, "t"))
-            assert len(before) == 12
-            await compact(nodes[0])
-            await until(lambda: leading(nodes, "t").metrics.compactions > 0)
-            assert holders(nodes[0]) == {LEADERS[-1]}
-            assert await read(leading(nodes, "t")) == kept(before)
-
-    asyncio.run(scenario())
+async def test_segments_move_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        await write(nodes)
+        before = await read(leading(nodes, "t"))
+        assert len(before) == 12
+        await compact(nodes[0])
+        await until(lambda: leading(nodes, "t").metrics.compactions > 0)
+        assert holders(nodes[0]) == {LEADERS[-1]}
+        assert await read(leading(nodes, "t")) == kept(before)
 
 
-def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, **SETTINGS) as nodes:
-            await write(nodes)
-            one, _, three = nodes
-            before = await read(one)
-            await three.stop()
-            await until(lambda: not one.image.is_live(3))
-            await compact(one)
-            await until(lambda: "can't be compacted until node 3 is back" in caplog.text)
-            await until(lambda: holders(one) == {1, 3})
-            assert one.metrics.compactions == 0
-            assert one.internal_address is not None
-            join = "{}:{}".format(*one.internal_address)
-            async with running_node(tmp_path / "3", join=join, **SETTINGS):
-                await until(lambda: one.metrics.compactions > 0)
-                assert holders(one) == {1}
-                assert await read(one) == kept(before)
-
-    asyncio.run(scenario())
+async def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        await write(nodes)
+        one, _, three = nodes
+        before = await read(one)
+        await three.stop()
+        await until(lambda: not one.image.is_live(3))
+        await compact(one)
+        await until(lambda: "can't be compacted until node 3 is back" in caplog.text)
+        await until(lambda: holders(one) == {1, 3})
+        assert one.metrics.compactions == 0
+        assert one.internal_address is not None
+        join = "{}:{}".format(*one.internal_address)
+        async with running_node(tmp_path / "3", join=join, **SETTINGS):
+            await until(lambda: one.metrics.compactions > 0)
+            assert holders(one) == {1}
+            assert await read(one) == kept(before)
     assert caplog.text.count("can't be compacted until") == 1
 
 
-def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, **SETTINGS) as nodes:
-            await write(nodes)
-            one, two, _ = nodes
-            topic = two.image.topics_by_name["t"]
-            facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
-            held = HeldSegment("t", topic.id, 0, facts)
-            with patch.object(
-                two.partitions._copies, "_send_request", wraps=two.partitions._copies._send_request
-            ) as ask:
-                await asyncio.gather(two.partitions._copies.move(held, 2, 1), two.partitions._copies.move(held, 2, 1))
-            requests = [call.args[1] for call in ask.call_args_list]
-            assert sum(len(request.data) for request in requests if request.file == LOG) == facts.size_bytes
-            await until(lambda: replace(facts, members=(1,)) in one.image.topics_by_name["t"].partitions[0].sealed)
-            assert len(await read(one)) == 12
-
-    asyncio.run(scenario())
+async def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        await write(nodes)
+        one, two, _ = nodes
+        topic = two.image.topics_by_name["t"]
+        facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
+        held = HeldSegment("t", topic.id, 0, facts)
+        with patch.object(two.partitions._copies, "_send_request", wraps=two.partitions._copies._send_request) as ask:
+            await asyncio.gather(two.partitions._copies.move(held, 2, 1), two.partitions._copies.move(held, 2, 1))
+        requests = [call.args[1] for call in ask.call_args_list]
+        assert sum(len(request.data) for request in requests if request.file == LOG) == facts.size_bytes
+        await until(lambda: replace(facts, members=(1,)) in one.image.topics_by_name["t"].partitions[0].sealed)
+        assert len(await read(one)) == 12
 
 
-def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, **SETTINGS) as nodes:
-            await write(nodes)
-            one, two, three = nodes
-            before = await read(one)
-            await compact(one)
-            await until(lambda: one.metrics.compactions > 0)
-            topic = three.image.topics_by_name["t"]
-            await three.services.requested_rollovers.roll_over(topic.id, 0, 2)
-            assert topic.partitions[0].open.leader == 2, "the node that was asked knows of the move when it answers"
-            await until(lambda: two.metrics.compactions > 0)
-            assert holders(two) == {2}
-            assert await read(two) == sorted({record[1]: record for record in before}.values())
-
-    asyncio.run(scenario())
+async def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        await write(nodes)
+        one, two, three = nodes
+        before = await read(one)
+        await compact(one)
+        await until(lambda: one.metrics.compactions > 0)
+        topic = three.image.topics_by_name["t"]
+        await three.services.requested_rollovers.roll_over(topic.id, 0, 2)
+        assert topic.partitions[0].open.leader == 2, "the node that was asked knows of the move when it answers"
+        await until(lambda: two.metrics.compactions > 0)
+        assert holders(two) == {2}
+        assert await read(two) == sorted({record[1]: record for record in before}.values())
 
 
-def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(tmp_path: Path) -> None:
+async def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(tmp_path: Path) -> None:
     async def seal(nodes: Sequence[Node], *keys: bytes) -> None:
         records = [Record(place, 1_000, key, b"value") for place, key in enumerate(keys)]
         async with await Wire.to(nodes[0]) as wire:
@@ -176,20 +162,17 @@ def test_a_round_planned_before_a_partition_left_and_came_back_touches_nothing(t
             await rounds.run(waiting)
             assert await read(one) == [(1, b"a", b"value"), (3, b"b", b"value")]
 
-    asyncio.run(scenario())
+    await scenario()
 
 
-def test_deleting_a_topic_removes_the_segments_that_its_first_leader_still_holds(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, **SETTINGS) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                topic_id = await create_topic(wire, "t")
-            await until(lambda: all(topic_id in node.image.topics for node in nodes))
-            await put(nodes, "t", b"value")
-            first = leading(nodes, "t").node_id
-            await roll(nodes, "t", first % 3 + 1)
-            (folder,) = (tmp_path / str(first) / "topics").glob("*-*")
-            await nodes[0].proposer.propose(DeleteTopic(topic_id=topic_id))
-            await until(lambda: not folder.exists())
-
-    asyncio.run(scenario())
+async def test_deleting_a_topic_removes_the_segments_that_its_first_leader_still_holds(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            topic_id = await create_topic(wire, "t")
+        await until(lambda: all(topic_id in node.image.topics for node in nodes))
+        await put(nodes, "t", b"value")
+        first = leading(nodes, "t").node_id
+        await roll(nodes, "t", first % 3 + 1)
+        (folder,) = (tmp_path / str(first) / "topics").glob("*-*")
+        await nodes[0].proposer.propose(DeleteTopic(topic_id=topic_id))
+        await until(lambda: not folder.exists())

@@ -15,36 +15,33 @@ from walrusmq.broker.partitions import controlled_shutdown, rollovers
 from walrusmq.broker.partitions.peer_requests import PeerRequests
 
 
-def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
+async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
     monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(controlled_shutdown, "REDIRECT_S", 2.0)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                await make_coordinator(wire)
-                await create_topic(wire, "t")
-            first = leading(nodes, OFFSETS_TOPIC)
-            async with await Wire.to(first) as wire:
-                member = await stable_member(wire, "g")
-                assert await commit(wire, "simple", 7) == 0
-            await first.stop()
-            second = leading([node for node in nodes if node is not first], OFFSETS_TOPIC)
-            (partition,) = second.image.topics_by_name[OFFSETS_TOPIC].partitions
-            await until(lambda: [facts.members for facts in partition.sealed] == [(second.node_id,)])
-            await loaded(second)
-            async with await Wire.to(second) as wire:
-                assert await member.heartbeat(wire) == 0
-                assert await committed(wire, "simple") == (7, "")
-                assert await commit(wire, "simple", 8) == 0
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await make_coordinator(wire)
+            await create_topic(wire, "t")
+        first = leading(nodes, OFFSETS_TOPIC)
+        async with await Wire.to(first) as wire:
+            member = await stable_member(wire, "g")
+            assert await commit(wire, "simple", 7) == 0
+        await first.stop()
+        second = leading([node for node in nodes if node is not first], OFFSETS_TOPIC)
+        (partition,) = second.image.topics_by_name[OFFSETS_TOPIC].partitions
+        await until(lambda: [facts.members for facts in partition.sealed] == [(second.node_id,)])
+        await loaded(second)
+        async with await Wire.to(second) as wire:
+            assert await member.heartbeat(wire) == 0
+            assert await committed(wire, "simple") == (7, "")
+            assert await commit(wire, "simple", 8) == 0
 
 
-def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sealed(
+async def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sealed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node that is stopping gets only one try."""
@@ -52,50 +49,44 @@ def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sea
     arrived, take_copy = asyncio.Event(), PeerRequests.take_copy
     monkeypatch.setattr(PeerRequests, "take_copy", lambda *given: arrived.set() or take_copy(*given))
 
-    async def scenario() -> None:
-        async with (
-            three_nodes(tmp_path, lease_ms=60_000, log_cleaner_backoff_ms=600_000) as nodes,
-            await Wire.to(nodes[0]) as wire,
-        ):
-            await create_topic(wire, "t", cleanup_policy="compact")
-            await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
-            first = leading(nodes, "t")
-            second = next(node for node in nodes[1:] if node is not first)
-            partition = first.led.find("t", 0, -1)
-            partition.append(memoryview(bytearray(batch_of(b"x"))), first.clock.now_ms())
-            apply = second.log._machine.work
-            monkeypatch.setattr(second.log._machine, "work", lambda: arrived.is_set() and apply())
-            await first.rollovers.begin(partition, "manual", second.node_id)
-            first.partitions._colocation.send_now(partition)
-            (image,) = first.image.topics_by_name["t"].partitions
-            await until(lambda: [facts.members for facts in image.sealed] == [(second.node_id,)])
-
-    asyncio.run(scenario())
+    async with (
+        three_nodes(tmp_path, lease_ms=60_000, log_cleaner_backoff_ms=600_000) as nodes,
+        await Wire.to(nodes[0]) as wire,
+    ):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+        first = leading(nodes, "t")
+        second = next(node for node in nodes[1:] if node is not first)
+        partition = first.led.find("t", 0, -1)
+        partition.append(memoryview(bytearray(batch_of(b"x"))), first.clock.now_ms())
+        apply = second.log._machine.work
+        monkeypatch.setattr(second.log._machine, "work", lambda: arrived.is_set() and apply())
+        await first.rollovers.begin(partition, "manual", second.node_id)
+        first.partitions._colocation.send_now(partition)
+        (image,) = first.image.topics_by_name["t"].partitions
+        await until(lambda: [facts.members for facts in image.sealed] == [(second.node_id,)])
 
 
-def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_and_came_back(
+async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_and_came_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, offsets_topic_num_partitions=1, lease_ms=60_000) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                await make_coordinator(wire)
-                await create_topic(wire, "t")
-            await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
-            first = leading(nodes, OFFSETS_TOPIC)
-            second = nodes[first.node_id % 3]
-            async with await Wire.to(first) as to_first, await Wire.to(second) as to_second:
-                assert await commit(to_first, "g", 7) == 0
-                first.image.unsubscribe(first.coordinator._follow)
-                await roll(nodes, OFFSETS_TOPIC, second.node_id)
-                await loaded(second)
-                assert await commit(to_second, "g", 8) == 0
-                await roll(nodes, OFFSETS_TOPIC, first.node_id)
-                first.image.subscribe(first.coordinator._follow)
-                first.coordinator.catch_up()
-                await loaded(first)
-                assert await committed(to_first, "g") == (8, "")
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path, offsets_topic_num_partitions=1, lease_ms=60_000) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await make_coordinator(wire)
+            await create_topic(wire, "t")
+        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+        first = leading(nodes, OFFSETS_TOPIC)
+        second = nodes[first.node_id % 3]
+        async with await Wire.to(first) as to_first, await Wire.to(second) as to_second:
+            assert await commit(to_first, "g", 7) == 0
+            first.image.unsubscribe(first.coordinator._follow)
+            await roll(nodes, OFFSETS_TOPIC, second.node_id)
+            await loaded(second)
+            assert await commit(to_second, "g", 8) == 0
+            await roll(nodes, OFFSETS_TOPIC, first.node_id)
+            first.image.subscribe(first.coordinator._follow)
+            first.coordinator.catch_up()
+            await loaded(first)
+            assert await committed(to_first, "g") == (8, "")

@@ -17,8 +17,6 @@ from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments import append_queue
 from walrusmq.segments.log.open_log import OpenLog
 
-pytestmark = pytest.mark.asyncio
-
 RETRY = ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 

@@ -27,56 +27,50 @@ async def roll(node: Node) -> None:
 
 
 @pytest.mark.parametrize("is_clean", [True, False])
-def test_segments_missing_from_the_metadata_are_recovered(
+async def test_segments_missing_from_the_metadata_are_recovered(
     tmp_path: Path, is_clean: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
 
-    async def scenario() -> None:
-        async with running_node(data) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            await put(wire, b"0")
-        shutil.copytree(data / "metadata", older)
-        async with running_node(data) as node, await Wire.to(node) as wire:
-            for number in range(1, 4):
-                await roll(node)
-                await put(wire, b"%d" % number)
-            epoch = node.led.by_name["t"][0].leader_epoch
-        shutil.rmtree(data / "metadata")
-        older.rename(data / "metadata")
-        if not is_clean:
-            (data / "segments.clean").unlink()
-        async with running_node(data) as node, await Wire.to(node) as wire:
-            await put(wire, b"4")
-            assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
-            assert node.led.by_name["t"][0].leader_epoch > epoch
-            assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
-            assert node.monitoring.readiness.warnings() == []
-            node.image.check()
-
-    asyncio.run(scenario())
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await put(wire, b"0")
+    shutil.copytree(data / "metadata", older)
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        for number in range(1, 4):
+            await roll(node)
+            await put(wire, b"%d" % number)
+        epoch = node.led.by_name["t"][0].leader_epoch
+    shutil.rmtree(data / "metadata")
+    older.rename(data / "metadata")
+    if not is_clean:
+        (data / "segments.clean").unlink()
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        await put(wire, b"4")
+        assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
+        assert node.led.by_name["t"][0].leader_epoch > epoch
+        assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
+        assert node.monitoring.readiness.warnings() == []
+        node.image.check()
     assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text
 
 
-def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Path) -> None:
+async def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Path) -> None:
     data, older = tmp_path / "data", tmp_path / "older"
 
-    async def scenario() -> None:
-        async with running_node(data) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", cleanup_policy="compact")
-            for number in range(3):
-                await put(wire, b"%d" % number)
-            await roll(node)
-            await put(wire, b"open")
-        shutil.copytree(data / "metadata", older)
-        async with running_node(data, **COMPACTING) as node:
-            async with asyncio.timeout(15):
-                while not node.metrics.compactions:  # noqa: ASYNC110
-                    await asyncio.sleep(0.005)
-        shutil.rmtree(data / "metadata")
-        older.rename(data / "metadata")
-        async with running_node(data) as node, await Wire.to(node) as wire:
-            assert [record.value for record in await read_compacted(wire, "t")] == [b"2", b"open"]
-            assert node.image.topics_by_name["t"].partitions[0].sealed[0].generation == 1
-
-    asyncio.run(scenario())
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for number in range(3):
+            await put(wire, b"%d" % number)
+        await roll(node)
+        await put(wire, b"open")
+    shutil.copytree(data / "metadata", older)
+    async with running_node(data, **COMPACTING) as node:
+        async with asyncio.timeout(15):
+            while not node.metrics.compactions:  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+    shutil.rmtree(data / "metadata")
+    older.rename(data / "metadata")
+    async with running_node(data) as node, await Wire.to(node) as wire:
+        assert [record.value for record in await read_compacted(wire, "t")] == [b"2", b"open"]
+        assert node.image.topics_by_name["t"].partitions[0].sealed[0].generation == 1

@@ -11,7 +11,7 @@ import pytest
 from support.embedded import Wire, batch_of, create_topic, produce
 from support.embedded_clusters import three_nodes
 from support.reading import only_partition
-from support.segment_stores import TOPIC_ID, in_loop
+from support.segment_stores import TOPIC_ID
 from support.waiting import until
 
 from walrusmq.broker.node import Node
@@ -45,61 +45,51 @@ async def sent(wire: Wire, *values: bytes) -> list[Any]:
     return [only_partition(await wire.receive(request, VERSION_WITH_LEADERS)) for request in requests]
 
 
-def test_the_previous_leader_forwards_records_and_names_the_new_leader(
+async def test_the_previous_leader_forwards_records_and_names_the_new_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            last, following = await rolled_over(nodes, "t")
-            async with await Wire.to(last) as late, await Wire.to(following) as direct:
-                values = [b"%d" % number for number in range(20)]
-                answers = await sent(late, *values)
-                assert [answer.base_offset for answer in answers] == list(range(20))
-                assert {answer.current_leader.leader_id for answer in answers} == {following.node_id}
-                (answer,) = await sent(direct, b"20")
-                assert (answer.base_offset, answer.current_leader.leader_id) == (20, -1)
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        last, following = await rolled_over(nodes, "t")
+        async with await Wire.to(last) as late, await Wire.to(following) as direct:
+            values = [b"%d" % number for number in range(20)]
+            answers = await sent(late, *values)
+            assert [answer.base_offset for answer in answers] == list(range(20))
+            assert {answer.current_leader.leader_id for answer in answers} == {following.node_id}
+            (answer,) = await sent(direct, b"20")
+            assert (answer.base_offset, answer.current_leader.leader_id) == (20, -1)
 
 
-def test_records_are_forwarded_twice_if_the_partition_moves_again(
+async def test_records_are_forwarded_twice_if_the_partition_moves_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            first, _ = await rolled_over(nodes, "t")
-            _, third = await rolled_over(nodes, "t")
-            async with await Wire.to(first) as late:
-                (answer,) = await sent(late, b"x")
-                assert (answer.error_code, answer.current_leader.leader_id) == (ErrorCode.NONE, third.node_id)
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        first, _ = await rolled_over(nodes, "t")
+        _, third = await rolled_over(nodes, "t")
+        async with await Wire.to(first) as late:
+            (answer,) = await sent(late, b"x")
+            assert (answer.error_code, answer.current_leader.leader_id) == (ErrorCode.NONE, third.node_id)
 
 
-def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
+async def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hand_overs, "PASS_ON_S", 0.0)
 
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            last, following = await rolled_over(nodes, "t")
-            async with await Wire.to(last) as late:
-                (answer,) = await sent(late, b"x")
-                assert answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-                assert answer.current_leader.leader_id == following.node_id
-
-    asyncio.run(scenario())
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        last, following = await rolled_over(nodes, "t")
+        async with await Wire.to(last) as late:
+            (answer,) = await sent(late, b"x")
+            assert answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            assert answer.current_leader.leader_id == following.node_id
 
 
-@in_loop
 async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten() -> None:
     answers: list[asyncio.Future[HandOverBatchesResponse]] = []
 

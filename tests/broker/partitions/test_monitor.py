@@ -64,182 +64,151 @@ async def segments(node: Node, wire: Wire, count: int, *, size: int = 1) -> None
         await until(lambda: node.image.topics_by_name["t"].partitions[0].open.id == number + 2)  # noqa: B023
 
 
-def test_every_partition_that_is_due_is_sealed_however_many_there_are(
+async def test_every_partition_that_is_due_is_sealed_however_many_there_are(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(monitor, "PARTITIONS_PER_TURN", 3)
 
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            await create_topic(wire, "t", 10, walrus_segment_entries="2")
-            for partition in range(10):
-                await put(wire, 2, partition=partition)
-            await until(lambda: all(len(sealed_of(node, "t", index)) == 1 for index in range(10)))
-
-    asyncio.run(scenario())
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", 10, walrus_segment_entries="2")
+        for partition in range(10):
+            await put(wire, 2, partition=partition)
+        await until(lambda: all(len(sealed_of(node, "t", index)) == 1 for index in range(10)))
 
 
-def test_retention_deletes_old_segments_including_the_open_one(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = MovedClock(RECORDS_MS)
-        async with a_node(tmp_path, clock=clock) as (node, wire):
-            await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
-            await segments(node, wire, 2)
-            large = NamedValue(name="walrus.segment.entries", value="1000")
-            await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[large]))
-            await put(wire)
-            clock.ms += DAY_MS
-            await rounds()
-            assert log_start(node) == 0
-            clock.ms += 1
-            await until(lambda: log_start(node) == 3)
-            assert sealed_of(node, "t") == []
-            assert await read_all(wire, "t", offset=3) == []
-            data = only_partition(await wire.ask(fetch("t", 2), 12))
-            assert data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-
-    asyncio.run(scenario())
+async def test_retention_deletes_old_segments_including_the_open_one(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock) as (node, wire):
+        await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
+        await segments(node, wire, 2)
+        large = NamedValue(name="walrus.segment.entries", value="1000")
+        await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[large]))
+        await put(wire)
+        clock.ms += DAY_MS
+        await rounds()
+        assert log_start(node) == 0
+        clock.ms += 1
+        await until(lambda: log_start(node) == 3)
+        assert sealed_of(node, "t") == []
+        assert await read_all(wire, "t", offset=3) == []
+        data = only_partition(await wire.ask(fetch("t", 2), 12))
+        assert data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
-def test_records_that_arrive_already_old_are_deleted_promptly(tmp_path: Path) -> None:
+async def test_records_that_arrive_already_old_are_deleted_promptly(tmp_path: Path) -> None:
     """As in Kafka, the age of the records counts, not how long their segment has been open."""
 
-    async def scenario() -> None:
-        clock = MovedClock(RECORDS_MS + 10 * DAY_MS)
-        async with a_node(tmp_path, clock=clock) as (node, wire):
-            await create_topic(wire, "t", retention_ms=str(10 * DAY_MS))
-            await put(wire, 3)
-            await rounds()
-            assert (log_start(node), sealed_of(node, "t")) == (0, [])
-            clock.ms += 1
-            await until(lambda: log_start(node) == 3)
-            assert sealed_of(node, "t") == []
-
-    asyncio.run(scenario())
+    clock = MovedClock(RECORDS_MS + 10 * DAY_MS)
+    async with a_node(tmp_path, clock=clock) as (node, wire):
+        await create_topic(wire, "t", retention_ms=str(10 * DAY_MS))
+        await put(wire, 3)
+        await rounds()
+        assert (log_start(node), sealed_of(node, "t")) == (0, [])
+        clock.ms += 1
+        await until(lambda: log_start(node) == 3)
+        assert sealed_of(node, "t") == []
 
 
-def test_segments_without_timestamps_expire_by_file_age(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
-            for number in (1, 2):
-                batch = encode_batch([Record(0, NO_TIMESTAMP, None, b"x")])
-                assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
-                await until(lambda: len(sealed_of(node, "t")) == number)  # noqa: B023
-            await rounds()
-            assert log_start(node) == 0
-            first = tmp_path / "topics" / f"{topic_id.hex()}-0" / "0000000001.log"
-            written_s = RECORDS_MS / 1000 - 86_401
-            os.utime(first, (written_s, written_s))
-            await until(lambda: log_start(node) == 1)
-            await rounds()
-            assert log_start(node) == 1
-
-    asyncio.run(scenario())
+async def test_segments_without_timestamps_expire_by_file_age(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
+        for number in (1, 2):
+            batch = encode_batch([Record(0, NO_TIMESTAMP, None, b"x")])
+            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+            await until(lambda: len(sealed_of(node, "t")) == number)  # noqa: B023
+        await rounds()
+        assert log_start(node) == 0
+        first = tmp_path / "topics" / f"{topic_id.hex()}-0" / "0000000001.log"
+        written_s = RECORDS_MS / 1000 - 86_401
+        os.utime(first, (written_s, written_s))
+        await until(lambda: log_start(node) == 1)
+        await rounds()
+        assert log_start(node) == 1
 
 
-def test_retention_bytes_deletes_the_oldest_segments(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            await create_topic(wire, "t", walrus_segment_entries="1", retention_bytes="3500")
-            await segments(node, wire, 8, size=1000)
-            await until(lambda: log_start(node) == 8 - 4)
-            await rounds()
-            assert log_start(node) == 8 - 4, "deleting another segment would go below retention.bytes"
-            assert len(sealed_of(node, "t")) == 4
-
-    asyncio.run(scenario())
+async def test_retention_bytes_deletes_the_oldest_segments(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", walrus_segment_entries="1", retention_bytes="3500")
+        await segments(node, wire, 8, size=1000)
+        await until(lambda: log_start(node) == 8 - 4)
+        await rounds()
+        assert log_start(node) == 8 - 4, "deleting another segment would go below retention.bytes"
+        assert len(sealed_of(node, "t")) == 4
 
 
-def test_retention_deletes_the_segment_files(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = MovedClock(RECORDS_MS)
-        async with a_node(tmp_path, clock=clock) as (node, wire):
-            topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
-            await segments(node, wire, 5)
-            folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
-            assert len(list(folder.glob("*.log"))) == 6, "the open one is empty"
-            clock.ms += 2 * DAY_MS
-            await until(lambda: len(list(folder.glob("*.log"))) == 1)
-            assert await read_all(wire, "t", offset=5) == []
-            await put(wire)
-            assert [offset for offset, _ in await read_all(wire, "t", offset=5)] == [5]
-
-    asyncio.run(scenario())
+async def test_retention_deletes_the_segment_files(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock) as (node, wire):
+        topic_id = await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
+        await segments(node, wire, 5)
+        folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
+        assert len(list(folder.glob("*.log"))) == 6, "the open one is empty"
+        clock.ms += 2 * DAY_MS
+        await until(lambda: len(list(folder.glob("*.log"))) == 1)
+        assert await read_all(wire, "t", offset=5) == []
+        await put(wire)
+        assert [offset for offset, _ in await read_all(wire, "t", offset=5)] == [5]
 
 
-def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            topic_id = await create_topic(wire, "t", retention_ms="-1")
-            await put(wire, 3)
-            await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=3))
-            folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
-            await node.rollovers.begin(node.led.by_id[topic_id][0], "manual")
-            await put(wire)
-            await until(lambda: [path.name for path in folder.glob("*.log")] == ["0000000002.log"])
-            assert (log_start(node), sealed_of(node, "t")) == (3, [])
-            assert [offset for offset, _ in await read_all(wire, "t", offset=3)] == [3]
-            node.image.check()
-
-    asyncio.run(scenario())
+async def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        topic_id = await create_topic(wire, "t", retention_ms="-1")
+        await put(wire, 3)
+        await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=3))
+        folder = tmp_path / "topics" / f"{topic_id.hex()}-0"
+        await node.rollovers.begin(node.led.by_id[topic_id][0], "manual")
+        await put(wire)
+        await until(lambda: [path.name for path in folder.glob("*.log")] == ["0000000002.log"])
+        assert (log_start(node), sealed_of(node, "t")) == (3, [])
+        assert [offset for offset, _ in await read_all(wire, "t", offset=3)] == [3]
+        node.image.check()
 
 
-def test_a_topic_without_limits_loses_nothing(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = MovedClock(RECORDS_MS)
-        async with a_node(tmp_path, clock=clock) as (node, wire):
-            await create_topic(wire, "t", walrus_segment_entries="1", retention_ms="-1")
-            await segments(node, wire, 3)
-            clock.ms += 10_000 * DAY_MS
-            await rounds()
-            assert log_start(node) == 0
-
-    asyncio.run(scenario())
+async def test_a_topic_without_limits_loses_nothing(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock) as (node, wire):
+        await create_topic(wire, "t", walrus_segment_entries="1", retention_ms="-1")
+        await segments(node, wire, 3)
+        clock.ms += 10_000 * DAY_MS
+        await rounds()
+        assert log_start(node) == 0
 
 
-def test_a_config_change_applies_at_the_next_check(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            await create_topic(wire, "t")
-            await put(wire, 3)
-            await rounds()
-            assert sealed_of(node, "t") == []
-            small = NamedValue(name="walrus.segment.entries", value="3")
-            await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[small]))
-            await until(lambda: sealed_of(node, "t"))
-
-    asyncio.run(scenario())
+async def test_a_config_change_applies_at_the_next_check(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t")
+        await put(wire, 3)
+        await rounds()
+        assert sealed_of(node, "t") == []
+        small = NamedValue(name="walrus.segment.entries", value="3")
+        await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=[small]))
+        await until(lambda: sealed_of(node, "t"))
 
 
-def test_retention_is_retried_after_the_metadata_log_fails(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        clock, disk = MovedClock(RECORDS_MS), CrashDisk(tmp_path)
-        async with a_node(tmp_path, clock=clock, files=disk) as (node, wire):
-            await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
-            await segments(node, wire, 2)
-            disk.fail("pwrite", path="/metadata/", times=3)
-            clock.ms += 2 * DAY_MS
-            await until(lambda: log_start(node) == 2)
-        assert not [record for record in caplog.records if record.exc_info]
-        assert any("retention couldn't" in record.getMessage() for record in caplog.records)
+async def test_retention_is_retried_after_the_metadata_log_fails(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock, disk = MovedClock(RECORDS_MS), CrashDisk(tmp_path)
+    async with a_node(tmp_path, clock=clock, files=disk) as (node, wire):
+        await create_topic(wire, "t", walrus_segment_entries="1", retention_ms=str(DAY_MS))
+        await segments(node, wire, 2)
+        disk.fail("pwrite", path="/metadata/", times=3)
+        clock.ms += 2 * DAY_MS
+        await until(lambda: log_start(node) == 2)
+    assert not [record for record in caplog.records if record.exc_info]
+    assert any("retention couldn't" in record.getMessage() for record in caplog.records)
 
-    asyncio.run(scenario())
 
-
-def test_the_monitor_survives_an_unexpected_exception(
+async def test_the_monitor_survives_an_unexpected_exception(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as (node, wire):
-            await create_topic(wire, "t", walrus_segment_entries="2")
-            monkeypatch.setattr(node.rollovers, "begin", fails_once(node.rollovers.begin))
-            await put(wire, 2)
-            await until(lambda: sealed_of(node, "t"))
-        (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
-        assert "a segment check failed" in record.getMessage()
-
-    asyncio.run(scenario())
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", walrus_segment_entries="2")
+        monkeypatch.setattr(node.rollovers, "begin", fails_once(node.rollovers.begin))
+        await put(wire, 2)
+        await until(lambda: sealed_of(node, "t"))
+    (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert "a segment check failed" in record.getMessage()
 
 
 def fails_once(begin: Any) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -18,24 +17,21 @@ from walrusmq.segments.log.producers import encode_snapshot
 PEER = Peer(2, 0, bytes(16), Purpose.REPLICATION, 0, is_proven=False)
 
 
-def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            topic_id = await create_topic(wire, "t")
-            for_others = PeerRequests(
-                node.image, node.settings, node.store, node.led, node.cluster.has_applied, lambda: False
-            )
+async def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        topic_id = await create_topic(wire, "t")
+        for_others = PeerRequests(
+            node.image, node.settings, node.store, node.led, node.cluster.has_applied, lambda: False
+        )
 
-            async def outcome(**wrong: Any) -> int:
-                good = {"topic_id": topic_id, "partition": 0, "segment_id": 2, "producers": encode_snapshot([])}
-                return (await for_others.take_offer(OfferSegmentRequest(**good | wrong), PEER)).error_code
+        async def outcome(**wrong: Any) -> int:
+            good = {"topic_id": topic_id, "partition": 0, "segment_id": 2, "producers": encode_snapshot([])}
+            return (await for_others.take_offer(OfferSegmentRequest(**good | wrong), PEER)).error_code
 
-            assert await outcome(topic_id=bytes(16)) == ErrorCode.UNKNOWN_TOPIC_ID
-            assert await outcome(partition=1) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            assert await outcome(segment_id=1) == ErrorCode.INVALID_REQUEST
-            assert await outcome(producers=b"\0\0\0\1") == ErrorCode.NOT_LEADER_OR_FOLLOWER
-            assert list((tmp_path / "topics").glob("*-0")) == []
-            assert await outcome() == ErrorCode.NONE
-            assert len(list((tmp_path / "topics").glob("*-0"))) == 1
-
-    asyncio.run(scenario())
+        assert await outcome(topic_id=bytes(16)) == ErrorCode.UNKNOWN_TOPIC_ID
+        assert await outcome(partition=1) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        assert await outcome(segment_id=1) == ErrorCode.INVALID_REQUEST
+        assert await outcome(producers=b"\0\0\0\1") == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert list((tmp_path / "topics").glob("*-0")) == []
+        assert await outcome() == ErrorCode.NONE
+        assert len(list((tmp_path / "topics").glob("*-0"))) == 1

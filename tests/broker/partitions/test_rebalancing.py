@@ -34,23 +34,20 @@ def join(node: Node) -> str:
     return "{}:{}".format(*node.internal_address)
 
 
-def test_idle_partitions_spread_over_nodes_that_join_and_nothing_moves_after_a_restart(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
-            await create_topic(wire, "idle", 4)
-            await create_topic(wire, "pinned", 2, walrus_rotation="off")
-            await put([one], "idle", b"a record")
-            async with running_node(tmp_path / "2", join=join(one), **QUICK) as two:
-                await until(lambda: led(one) == [4, 2])
-                await looks(10)
-                assert (led(one), moved(one, two)) == ([4, 2], 2)
-                assert await put([one, two], "idle", b"another", partition=3) == 0
-                assert one.image.sealed_segment_count == 1, "segments without records leave nothing behind"
-            async with running_node(tmp_path / "2", join=join(one), **QUICK) as two:
-                await looks(10)
-                assert (led(one), moved(one, two)) == ([4, 2], 2)
-
-    asyncio.run(scenario())
+async def test_idle_partitions_spread_over_nodes_that_join_and_nothing_moves_after_a_restart(tmp_path: Path) -> None:
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "idle", 4)
+        await create_topic(wire, "pinned", 2, walrus_rotation="off")
+        await put([one], "idle", b"a record")
+        async with running_node(tmp_path / "2", join=join(one), **QUICK) as two:
+            await until(lambda: led(one) == [4, 2])
+            await looks(10)
+            assert (led(one), moved(one, two)) == ([4, 2], 2)
+            assert await put([one, two], "idle", b"another", partition=3) == 0
+            assert one.image.sealed_segment_count == 1, "segments without records leave nothing behind"
+        async with running_node(tmp_path / "2", join=join(one), **QUICK) as two:
+            await looks(10)
+            assert (led(one), moved(one, two)) == ([4, 2], 2)
 
 
 class FullDisk(OsFiles):
@@ -58,14 +55,11 @@ class FullDisk(OsFiles):
         return 0
 
 
-def test_a_node_with_a_full_disk_is_only_asked_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
-            await create_topic(wire, "idle", 6)
-            async with running_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
-                await until(lambda: moved(one) == 1)
-                await looks(10)
-                assert (led(one), moved(one)) == ([6, 0], 1)
-
-    asyncio.run(scenario())
+async def test_a_node_with_a_full_disk_is_only_asked_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "idle", 6)
+        async with running_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
+            await until(lambda: moved(one) == 1)
+            await looks(10)
+            assert (led(one), moved(one)) == ([6, 0], 1)
     assert caplog.text.count("no more partitions move to node 2") == 1

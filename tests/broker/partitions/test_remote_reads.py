@@ -6,13 +6,11 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from support.segment_stores import in_loop
 from support.waiting import until
 
 from walrusmq.broker.partitions import remote_reads
 
 
-@in_loop
 async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(remote_reads, "KEEP_S", 0.0)
     reads = remote_reads.RemoteReads(AsyncMock(return_value=Mock(error_code=0, records=b"batch", next_offset=1)))
@@ -21,7 +19,6 @@ async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pyte
     await until(lambda: partition.notify.called and not reads._kept)
 
 
-@in_loop
 async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
     asked: list[int] = []
     answers = asyncio.Event()

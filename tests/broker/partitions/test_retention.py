@@ -16,8 +16,6 @@ from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
 from walrusmq.segments.partition import Partition
 from walrusmq.testing.maintenance import apply_retention, roll_over
 
-pytestmark = pytest.mark.asyncio
-
 DAY_MS = 86_400_000
 
 

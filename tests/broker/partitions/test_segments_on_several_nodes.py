@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -42,71 +41,59 @@ class FullDisk(OsFiles):
         return 0
 
 
-def test_epochs_end_when_the_leader_changes_and_each_node_keeps_only_its_segments(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            first = leading(nodes, "t").node_id
-            second, third = first % 3 + 1, (first + 1) % 3 + 1
-            await put(nodes, "t", b"in segment 1")
-            for leader in (first, second, third, first):
+async def test_epochs_end_when_the_leader_changes_and_each_node_keeps_only_its_segments(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        first = leading(nodes, "t").node_id
+        second, third = first % 3 + 1, (first + 1) % 3 + 1
+        await put(nodes, "t", b"in segment 1")
+        for leader in (first, second, third, first):
+            await roll(nodes, "t", leader)
+            await put(nodes, "t", b"in the next one")
+        ends = [await epoch_end(leading(nodes, "t"), epoch) for epoch in range(5)]
+        assert ends == [(0, 2), (0, 2), (2, 3), (3, 4), (4, 5)]
+        held = {first: ["0000000001", "0000000002", "0000000005"], second: ["0000000003"], third: ["0000000004"]}
+        await until(lambda: logs(nodes) == held)
+
+
+async def test_a_node_with_a_full_disk_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t")
+        leader = leading(nodes, "t")
+        full = nodes[leader.node_id % 3]
+        monkeypatch.setattr(full.store, "files", FullDisk())
+        partition = leader.led.get("t", 0)
+        assert partition is not None
+        await leader.rollovers.begin(partition, "entries")
+        assert leader.image.topics_by_name["t"].partitions[0].open.leader == full.node_id % 3 + 1
+
+
+async def test_retention_applies_to_a_partition_that_is_idle_since_its_leader_changed(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, monitor_check_ms=20, log_retention_check_interval_ms=20) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await create_topic(wire, "t", retention_ms="-1")
+        await put(nodes, "t", b"an old record")
+        await roll(nodes, "t", leading(nodes, "t").node_id % 3 + 1)
+        partition = nodes[0].image.topics_by_name["t"].partitions[0]
+        assert len(partition.sealed) == 1
+        configs = [NamedValue(name="retention.ms", value="1000")]
+        command = SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs)
+        await nodes[0].proposer.propose(command)
+        await until(lambda: not partition.sealed)
+
+
+async def test_a_restarted_node_removes_segments_that_were_deleted_while_it_was_down(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        topic_id = await create_topic(wire, "t")
+        for leader in (3, 1):
+            if leading(nodes, "t").node_id != leader:
                 await roll(nodes, "t", leader)
-                await put(nodes, "t", b"in the next one")
-            ends = [await epoch_end(leading(nodes, "t"), epoch) for epoch in range(5)]
-            assert ends == [(0, 2), (0, 2), (2, 3), (3, 4), (4, 5)]
-            held = {first: ["0000000001", "0000000002", "0000000005"], second: ["0000000003"], third: ["0000000004"]}
-            await until(lambda: logs(nodes) == held)
-
-    asyncio.run(scenario())
-
-
-def test_a_node_with_a_full_disk_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            await create_topic(wire, "t")
-            leader = leading(nodes, "t")
-            full = nodes[leader.node_id % 3]
-            monkeypatch.setattr(full.store, "files", FullDisk())
-            partition = leader.led.get("t", 0)
-            assert partition is not None
-            await leader.rollovers.begin(partition, "entries")
-            assert leader.image.topics_by_name["t"].partitions[0].open.leader == full.node_id % 3 + 1
-
-    asyncio.run(scenario())
-
-
-def test_retention_applies_to_a_partition_that_is_idle_since_its_leader_changed(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path, monitor_check_ms=20, log_retention_check_interval_ms=20) as nodes:
-            async with await Wire.to(nodes[0]) as wire:
-                await create_topic(wire, "t", retention_ms="-1")
-            await put(nodes, "t", b"an old record")
-            await roll(nodes, "t", leading(nodes, "t").node_id % 3 + 1)
-            partition = nodes[0].image.topics_by_name["t"].partitions[0]
-            assert len(partition.sealed) == 1
-            configs = [NamedValue(name="retention.ms", value="1000")]
-            command = SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs)
-            await nodes[0].proposer.propose(command)
-            await until(lambda: not partition.sealed)
-
-    asyncio.run(scenario())
-
-
-def test_a_restarted_node_removes_segments_that_were_deleted_while_it_was_down(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-            topic_id = await create_topic(wire, "t")
-            for leader in (3, 1):
-                if leading(nodes, "t").node_id != leader:
-                    await roll(nodes, "t", leader)
-                await put(nodes, "t", b"a record")
-            one, two, three = nodes
-            partition = one.image.topics_by_name["t"].partitions[0]
-            assert [facts.members for facts in partition.sealed] == [(3,)]
-            await three.stop()
-            await one.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=1))
-            assert one.internal_address is not None
-            async with running_node(tmp_path / "3", join="{}:{}".format(*one.internal_address)) as back:
-                await until(lambda: logs([one, two, back]) == {1: [f"{partition.open.id:010}"], 2: [], 3: []})
-
-    asyncio.run(scenario())
+            await put(nodes, "t", b"a record")
+        one, two, three = nodes
+        partition = one.image.topics_by_name["t"].partitions[0]
+        assert [facts.members for facts in partition.sealed] == [(3,)]
+        await three.stop()
+        await one.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=1))
+        assert one.internal_address is not None
+        async with running_node(tmp_path / "3", join="{}:{}".format(*one.internal_address)) as back:
+            await until(lambda: logs([one, two, back]) == {1: [f"{partition.open.id:010}"], 2: [], 3: []})

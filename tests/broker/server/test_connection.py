@@ -33,129 +33,108 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-def test_pipelined_requests_are_answered_in_order(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            frames = [wire.frame(produce("t", batch_of(b"%d" % n)), 9) for n in range(50)]
-            wire.writer.write(b"".join(frames))
-            for n in range(50):
-                answer = await wire.receive(produce("t", None), 9)
-                assert answer.responses[0].partition_responses[0].base_offset == n
-
-    asyncio.run(scenario())
+async def test_pipelined_requests_are_answered_in_order(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        frames = [wire.frame(produce("t", batch_of(b"%d" % n)), 9) for n in range(50)]
+        wire.writer.write(b"".join(frames))
+        for n in range(50):
+            answer = await wire.receive(produce("t", None), 9)
+            assert answer.responses[0].partition_responses[0].base_offset == n
 
 
-def test_a_request_behind_a_waiting_fetch_is_answered_after_it(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            waiting = fetch("t", 0, max_wait_ms=300)
-            wire.send(waiting, 12)
-            wire.send(HELLO, 3)
-            answer = await wire.receive(waiting, 12)
-            assert answer.responses[0].partitions[0].records in (b"", None)
-            assert (await wire.receive(HELLO, 3)).error_code == 0
-
-    asyncio.run(scenario())
+async def test_a_request_behind_a_waiting_fetch_is_answered_after_it(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        waiting = fetch("t", 0, max_wait_ms=300)
+        wire.send(waiting, 12)
+        wire.send(HELLO, 3)
+        answer = await wire.receive(waiting, 12)
+        assert answer.responses[0].partitions[0].records in (b"", None)
+        assert (await wire.receive(HELLO, 3)).error_code == 0
 
 
-def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as waiting, await Wire.to(node) as other:
-            await create_topic(other, "t")
-            waiting.send(fetch("t", 0, max_wait_ms=10_000), 12)
-            assert (await other.ask(HELLO, 3)).error_code == 0
-            await other.ask(produce("t", batch_of(b"x")), 9)
-            answer = await waiting.receive(fetch("t", 0), 12)
-            assert answer.responses[0].partitions[0].high_watermark == 1
-
-    asyncio.run(scenario())
+async def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as waiting, await Wire.to(node) as other:
+        await create_topic(other, "t")
+        waiting.send(fetch("t", 0, max_wait_ms=10_000), 12)
+        assert (await other.ask(HELLO, 3)).error_code == 0
+        await other.ask(produce("t", batch_of(b"x")), 9)
+        answer = await waiting.receive(fetch("t", 0), 12)
+        assert answer.responses[0].partitions[0].high_watermark == 1
 
 
-def test_frames_can_arrive_in_pieces_of_any_size(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        chance = random.Random(7)
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            data = b"".join(
-                wire.frame(produce("t", batch_of(os.urandom(chance.choice((1, 3000, 40_000))))), 9) for _ in range(30)
-            )
-            while data:
-                size = chance.choice((1, 2, 3, 5, 1000, 70_000))
-                wire.writer.write(data[:size])
-                await wire.writer.drain()
-                await asyncio.sleep(0)
-                data = data[size:]
-            for n in range(30):
-                answer = await wire.receive(produce("t", None), 9)
-                assert answer.responses[0].partition_responses[0].base_offset == n
-
-    asyncio.run(scenario())
+async def test_frames_can_arrive_in_pieces_of_any_size(tmp_path: Path) -> None:
+    chance = random.Random(7)
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        data = b"".join(
+            wire.frame(produce("t", batch_of(os.urandom(chance.choice((1, 3000, 40_000))))), 9) for _ in range(30)
+        )
+        while data:
+            size = chance.choice((1, 2, 3, 5, 1000, 70_000))
+            wire.writer.write(data[:size])
+            await wire.writer.drain()
+            await asyncio.sleep(0)
+            data = data[size:]
+        for n in range(30):
+            answer = await wire.receive(produce("t", None), 9)
+            assert answer.responses[0].partition_responses[0].base_offset == n
 
 
 @pytest.mark.parametrize("value_bytes", [100_000, 900_000, 1_500_000])
-def test_large_frames_of_several_clients_can_overlap(tmp_path: Path, value_bytes: int) -> None:
+async def test_large_frames_of_several_clients_can_overlap(tmp_path: Path, value_bytes: int) -> None:
     """A large frame keeps the shared receive buffer, and no other client may write to it."""
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
-            await create_topic(one, "t", max_message_bytes="2000000")
-            values = {one: b"1" * value_bytes, other: b"2" * value_bytes}
-            frames = {wire: wire.frame(produce("t", batch_of(value)), 9) for wire, value in values.items()}
-            for wire, frame in frames.items():
-                wire.writer.write(frame[:50_000])
-            await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
-            assert await is_served(node)
-            for wire, frame in frames.items():
-                wire.writer.write(frame[50_000:])
-                assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
-            assert await read_all(one, "t") == list(enumerate(values.values()))
-            assert node.listener.memory.used_bytes == 0
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as one, await Wire.to(node) as other:
+        await create_topic(one, "t", max_message_bytes="2000000")
+        values = {one: b"1" * value_bytes, other: b"2" * value_bytes}
+        frames = {wire: wire.frame(produce("t", batch_of(value)), 9) for wire, value in values.items()}
+        for wire, frame in frames.items():
+            wire.writer.write(frame[:50_000])
+        await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
+        assert await is_served(node)
+        for wire, frame in frames.items():
+            wire.writer.write(frame[50_000:])
+            assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
+        assert await read_all(one, "t") == list(enumerate(values.values()))
+        assert node.listener.memory.used_bytes == 0
 
 
 @pytest.mark.parametrize("socket_bytes", [32_768, 1 << 20])
 @pytest.mark.parametrize("value_bytes", [70_000, 900_000, 5_000_000])
-def test_a_large_frame_and_a_small_one_after_it_arrive_with_any_socket_buffer(
+async def test_a_large_frame_and_a_small_one_after_it_arrive_with_any_socket_buffer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, socket_bytes: int, value_bytes: int
 ) -> None:
     """The low-water mark must never wait for more than the client will send, or may send."""
     monkeypatch.setattr("walrusmq.broker.server.listener.SOCKET_BUFFER_BYTES", socket_bytes)
 
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", max_message_bytes="6000000")
-            frame = wire.frame(produce("t", batch_of(bytes(value_bytes))), 9)
-            wire.writer.write(frame[:100])
-            await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
-            for piece in (frame[100:-1], frame[-1:]):
-                wire.writer.write(piece)
-                await wire.writer.drain()
-                assert await is_served(node)
-            assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
-            assert (await wire.ask(HELLO, 3)).error_code == 0
-            wire.writer.write(frame[:100])
-            wire.writer.close()
-            await until(lambda: not node.listener.connections)
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", max_message_bytes="6000000")
+        frame = wire.frame(produce("t", batch_of(bytes(value_bytes))), 9)
+        wire.writer.write(frame[:100])
+        await until(lambda: all(connection.is_mid_frame for connection in node.listener.connections))
+        for piece in (frame[100:-1], frame[-1:]):
+            wire.writer.write(piece)
+            await wire.writer.drain()
+            assert await is_served(node)
+        assert only_partition(await wire.receive(produce("t", None), 9)).error_code == 0
+        assert (await wire.ask(HELLO, 3)).error_code == 0
+        wire.writer.write(frame[:100])
+        wire.writer.close()
+        await until(lambda: not node.listener.connections)
 
 
-def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_answers(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            wire.send(produce("t", batch_of(b"x"), acks=0), 9)
-            answer = await wire.ask(produce("t", batch_of(b"y")), 9)
-            assert answer.responses[0].partition_responses[0].base_offset == 1
-            wire.send(HELLO, 3)
-            wire.send(produce("no-such-topic", batch_of(b"x"), acks=0), 9)
-            assert (await wire.receive(HELLO, 3)).error_code == 0
-            assert await wire.is_closed_by_peer()
-
-    asyncio.run(scenario())
+async def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_answers(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        wire.send(produce("t", batch_of(b"x"), acks=0), 9)
+        answer = await wire.ask(produce("t", batch_of(b"y")), 9)
+        assert answer.responses[0].partition_responses[0].base_offset == 1
+        wire.send(HELLO, 3)
+        wire.send(produce("no-such-topic", batch_of(b"x"), acks=0), 9)
+        assert (await wire.receive(HELLO, 3)).error_code == 0
+        assert await wire.is_closed_by_peer()
 
 
 @pytest.mark.parametrize(
@@ -171,175 +150,142 @@ def test_acks_0_gets_no_answer_and_an_error_closes_the_connection_after_earlier_
         (struct.pack(">ihhih", 10, 0, 1, 1, -1), "Produce v1 isn't served here, only v3 to v13: update the client"),
     ],
 )
-def test_an_invalid_frame_closes_the_connection_with_one_log_line(
+async def test_an_invalid_frame_closes_the_connection_with_one_log_line(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, sent: bytes, looks_like: str
 ) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            caplog.set_level(logging.INFO, "walrusmq")
-            caplog.clear()
-            wire.writer.write(sent)
-            assert await wire.is_closed_by_peer()
-            assert len(caplog.records) == 1
-            assert looks_like in warnings(caplog)[0]
-            assert await is_served(node)
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        caplog.set_level(logging.INFO, "walrusmq")
+        caplog.clear()
+        wire.writer.write(sent)
+        assert await wire.is_closed_by_peer()
+        assert len(caplog.records) == 1
+        assert looks_like in warnings(caplog)[0]
+        assert await is_served(node)
 
 
-def test_an_oversized_frame_cannot_smuggle_in_a_request(tmp_path: Path) -> None:
+async def test_an_oversized_frame_cannot_smuggle_in_a_request(tmp_path: Path) -> None:
     """A frame inside the payload of an oversized frame must not be executed."""
 
-    async def scenario() -> None:
-        async with running_node(tmp_path, socket_request_max_bytes=4096) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            hidden = wire.frame(produce("t", batch_of(b"smuggled")), 9)
-            wire.writer.write(struct.pack(">i", 100_000) + hidden * 100)
-            assert await wire.is_closed_by_peer()
-            async with await Wire.to(node) as other:
-                answer = await other.ask(fetch("t", 0), 12)
-                assert answer.responses[0].partitions[0].high_watermark == 0
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path, socket_request_max_bytes=4096) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        hidden = wire.frame(produce("t", batch_of(b"smuggled")), 9)
+        wire.writer.write(struct.pack(">i", 100_000) + hidden * 100)
+        assert await wire.is_closed_by_peer()
+        async with await Wire.to(node) as other:
+            answer = await other.ask(fetch("t", 0), 12)
+            assert answer.responses[0].partitions[0].high_watermark == 0
 
 
-def test_a_client_that_never_reads_is_paused_and_does_not_affect_others(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as deaf:
-            await create_topic(wire, "t")
-            for _ in range(20):
-                await wire.ask(produce("t", batch_of(bytes(900_000))), 9)
-            asked = deaf.frame(fetch("t", 0, partition_max_bytes=1 << 24), 12)
-            deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
-            for _ in range(2000):
-                deaf.writer.write(asked)
-            await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
-            assert node.listener.memory.used_bytes < 8 << 20
-            assert await is_served(node)
-
-    asyncio.run(scenario())
+async def test_a_client_that_never_reads_is_paused_and_does_not_affect_others(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as deaf:
+        await create_topic(wire, "t")
+        for _ in range(20):
+            await wire.ask(produce("t", batch_of(bytes(900_000))), 9)
+        asked = deaf.frame(fetch("t", 0, partition_max_bytes=1 << 24), 12)
+        deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        for _ in range(2000):
+            deaf.writer.write(asked)
+        await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
+        assert node.listener.memory.used_bytes < 8 << 20
+        assert await is_served(node)
 
 
-def test_a_frame_is_not_allocated_in_full_before_it_arrives(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node:
-            wires = [await Wire.to(node) for _ in range(50)]
-            for wire in wires:
-                wire.writer.write(struct.pack(">ihh", 100_000_000, 0, 9))
-            await until(lambda: sum(connection.is_mid_frame for connection in node.listener.connections) >= 50)
-            assert node.listener.memory.used_bytes <= 50 << 20
-            assert await is_served(node)
-            for wire in wires:
-                wire.writer.close()
-
-    asyncio.run(scenario())
+async def test_a_frame_is_not_allocated_in_full_before_it_arrives(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
+        wires = [await Wire.to(node) for _ in range(50)]
+        for wire in wires:
+            wire.writer.write(struct.pack(">ihh", 100_000_000, 0, 9))
+        await until(lambda: sum(connection.is_mid_frame for connection in node.listener.connections) >= 50)
+        assert node.listener.memory.used_bytes <= 50 << 20
+        assert await is_served(node)
+        for wire in wires:
+            wire.writer.close()
 
 
-def test_an_incomplete_request_times_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, connections_max_idle_ms=300) as node, await Wire.to(node) as slow:
-            slow.writer.write(struct.pack(">i", 1000))
+async def test_an_incomplete_request_times_out(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with running_node(tmp_path, connections_max_idle_ms=300) as node, await Wire.to(node) as slow:
+        slow.writer.write(struct.pack(">i", 1000))
 
-            async def drip() -> None:
-                for _ in range(100):
-                    slow.writer.write(b"x")
-                    await asyncio.sleep(0.02)
+        async def drip() -> None:
+            for _ in range(100):
+                slow.writer.write(b"x")
+                await asyncio.sleep(0.02)
 
-            dripping = asyncio.create_task(drip())
-            assert await slow.is_closed_by_peer()
-            dripping.cancel()
-            assert any("still incomplete" in line for line in warnings(caplog))
-
-    asyncio.run(scenario())
+        dripping = asyncio.create_task(drip())
+        assert await slow.is_closed_by_peer()
+        dripping.cancel()
+        assert any("still incomplete" in line for line in warnings(caplog))
 
 
-def test_an_idle_connection_is_closed_without_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, connections_max_idle_ms=200) as node, await Wire.to(node) as wire:
-            assert await wire.is_closed_by_peer()
-            assert warnings(caplog) == []
-
-    asyncio.run(scenario())
+async def test_an_idle_connection_is_closed_without_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with running_node(tmp_path, connections_max_idle_ms=200) as node, await Wire.to(node) as wire:
+        assert await wire.is_closed_by_peer()
+        assert warnings(caplog) == []
 
 
-def test_connections_per_address_are_limited(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, max_connections_per_ip=1) as node, await Wire.to(node) as first:
-            await first.ask(HELLO, 3)
-            async with await Wire.to(node) as refused:
-                assert await refused.is_closed_by_peer()
-            assert node.metrics.connections_refused == {"max.connections.per.ip": 1}
-
-    asyncio.run(scenario())
+async def test_connections_per_address_are_limited(tmp_path: Path) -> None:
+    async with running_node(tmp_path, max_connections_per_ip=1) as node, await Wire.to(node) as first:
+        await first.ask(HELLO, 3)
+        async with await Wire.to(node) as refused:
+            assert await refused.is_closed_by_peer()
+        assert node.metrics.connections_refused == {"max.connections.per.ip": 1}
 
 
-def test_memory_for_partial_requests_is_limited_and_small_requests_still_work(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        limit = 4 << 20
-        async with running_node(tmp_path, max_buffered_bytes=limit) as node:
-            hungry = [await Wire.to(node) for _ in range(8)]
-            for wire in hungry:
-                wire.writer.write(struct.pack(">i", 50_000_000) + bytes(4 << 20))
-            await until(lambda: node.listener.memory.used_bytes > limit)
-            assert node.listener.memory.used_bytes <= 4 * limit
-            assert await is_served(node)
-            for wire in hungry:
-                wire.writer.close()
-
-    asyncio.run(scenario())
+async def test_memory_for_partial_requests_is_limited_and_small_requests_still_work(tmp_path: Path) -> None:
+    limit = 4 << 20
+    async with running_node(tmp_path, max_buffered_bytes=limit) as node:
+        hungry = [await Wire.to(node) for _ in range(8)]
+        for wire in hungry:
+            wire.writer.write(struct.pack(">i", 50_000_000) + bytes(4 << 20))
+        await until(lambda: node.listener.memory.used_bytes > limit)
+        assert node.listener.memory.used_bytes <= 4 * limit
+        assert await is_served(node)
+        for wire in hungry:
+            wire.writer.close()
 
 
 @pytest.mark.parametrize("limit", ["max_unanswered_requests", "max_unanswered_bytes"])
-def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: str) -> None:
-    async def scenario() -> None:
-        batches = [batch_of(b"%02d" % number) for number in range(20)]
-        of_two = {"max_unanswered_requests": 2, "max_unanswered_bytes": len(batches[0]) * 2}[limit]
-        disk = CrashDisk(tmp_path)
-        async with running_node(tmp_path, files=disk, **{limit: of_two}) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            with disk.held("fdatasync"):
-                for batch in batches:
-                    wire.send(produce("t", batch), 9)
-                await until(lambda: bool(node.listener.memory.kept_bytes) and node.metrics.entries_appended == 2)
-            for number in range(20):
-                answer = await wire.receive(produce("t", None), 9)
-                assert answer.responses[0].partition_responses[0].base_offset == number
-            (connection,) = node.listener.connections
-            assert (connection.outgoing.unanswered_bytes, node.listener.memory.used_bytes) == (0, 0)
-
-    asyncio.run(scenario())
+async def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: str) -> None:
+    batches = [batch_of(b"%02d" % number) for number in range(20)]
+    of_two = {"max_unanswered_requests": 2, "max_unanswered_bytes": len(batches[0]) * 2}[limit]
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk, **{limit: of_two}) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        with disk.held("fdatasync"):
+            for batch in batches:
+                wire.send(produce("t", batch), 9)
+            await until(lambda: bool(node.listener.memory.kept_bytes) and node.metrics.entries_appended == 2)
+        for number in range(20):
+            answer = await wire.receive(produce("t", None), 9)
+            assert answer.responses[0].partition_responses[0].base_offset == number
+        (connection,) = node.listener.connections
+        assert (connection.outgoing.unanswered_bytes, node.listener.memory.used_bytes) == (0, 0)
 
 
-def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario() -> None:
-        chance = random.Random(11)
-        async with running_node(tmp_path) as node, await Wire.to(node) as healthy:
-            for _ in range(200):
-                async with await Wire.to(node) as wire:
-                    body = chance.randbytes(chance.randrange(8, 200))
-                    wire.writer.write(struct.pack(">i", len(body)) + body)
-                    assert await wire.is_closed_by_peer()
-            assert (await healthy.ask(HELLO, 3)).error_code == 0
-            assert await is_served(node)
-        assert not any(record.exc_info for record in caplog.records)
-
-    asyncio.run(scenario())
+async def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    chance = random.Random(11)
+    async with running_node(tmp_path) as node, await Wire.to(node) as healthy:
+        for _ in range(200):
+            async with await Wire.to(node) as wire:
+                body = chance.randbytes(chance.randrange(8, 200))
+                wire.writer.write(struct.pack(">i", len(body)) + body)
+                assert await wire.is_closed_by_peer()
+        assert (await healthy.ask(HELLO, 3)).error_code == 0
+        assert await is_served(node)
+    assert not any(record.exc_info for record in caplog.records)
 
 
-def test_a_client_that_leaves_while_its_fetch_waits_leaves_nothing_behind(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t")
-            async with await Wire.to(node) as leaver:
-                leaver.send(fetch("t", 0, max_wait_ms=250_000), 12)
-                await until(lambda: bool(node.services.waiting_fetches))
-            await until(lambda: not node.services.waiting_fetches)
-
-    asyncio.run(scenario())
+async def test_a_client_that_leaves_while_its_fetch_waits_leaves_nothing_behind(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        async with await Wire.to(node) as leaver:
+            leaver.send(fetch("t", 0, max_wait_ms=250_000), 12)
+            await until(lambda: bool(node.services.waiting_fetches))
+        await until(lambda: not node.services.waiting_fetches)
 
 
 @pytest.mark.parametrize("in_flight", [1, 5])
-def test_a_reset_during_a_large_response_does_not_affect_other_clients(
+async def test_a_reset_during_a_large_response_does_not_affect_other_clients(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, in_flight: int
 ) -> None:
     async def scenario() -> None:
@@ -357,7 +303,7 @@ def test_a_reset_during_a_large_response_does_not_affect_other_clients(
             await until(lambda: len(node.listener.connections) == 1)
 
     with caplog.at_level(logging.INFO):
-        asyncio.run(scenario())
+        await scenario()
     dropped = [record for record in caplog.records if "dropped the connection" in record.getMessage()]
     assert len(dropped) <= 10, "one line each"
     assert not any(record.exc_info for record in caplog.records)
@@ -367,7 +313,7 @@ def test_a_reset_during_a_large_response_does_not_affect_other_clients(
     ("call", "record_bytes"),
     [("write", 10), ("write", 500_000), ("pread", 10), ("pread", 20_000), ("sendfile", 500_000)],
 )
-def test_a_send_failure_only_closes_its_own_connection(
+async def test_a_send_failure_only_closes_its_own_connection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, call: str, record_bytes: int
 ) -> None:
     if call == "sendfile" and not HAS_SENDFILE:
@@ -395,15 +341,12 @@ def test_a_send_failure_only_closes_its_own_connection(
 
     monkeypatch.setattr(os, call, fails)
     with caplog.at_level(logging.INFO):
-        asyncio.run(scenario())
+        await scenario()
     assert sum("dropped the connection" in record.getMessage() for record in caplog.records) == 1
     assert not any(record.exc_info for record in caplog.records)
 
 
-def test_an_empty_fetch_is_answered_at_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            answer = await wire.ask(FetchRequest(max_wait_ms=60_000, min_bytes=1), 12)
-            assert answer.responses == []
-
-    asyncio.run(scenario())
+async def test_an_empty_fetch_is_answered_at_once(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        answer = await wire.ask(FetchRequest(max_wait_ms=60_000, min_bytes=1), 12)
+        assert answer.responses == []

@@ -62,162 +62,135 @@ def answers_nonsense_later(request: Any, context: Any) -> Any:
 
 
 @pytest.mark.parametrize("handler", [fails, fails_later, answers_nonsense, answers_nonsense_later])
-def test_a_handler_bug_closes_the_connection_and_is_logged(
+async def test_a_handler_bug_closes_the_connection_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, handler: Any
 ) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path, monkeypatch, handler) as (node, wire), await Wire.to(node) as other:
-            wire.send(HELLO, 3)
-            wire.send(ASKED, VERSION)
-            wire.send(HELLO, 3)
-            assert (await wire.receive(HELLO, 3)).error_code == 0, "earlier responses are still sent"
-            assert await wire.is_closed_by_peer()
-            assert (await other.ask(HELLO, 3)).error_code == 0
-        (record,) = [record for record in caplog.records if record.exc_info]
-        assert record.getMessage() == "a DescribeCluster request failed"
-
-    asyncio.run(scenario())
+    async with a_node(tmp_path, monkeypatch, handler) as (node, wire), await Wire.to(node) as other:
+        wire.send(HELLO, 3)
+        wire.send(ASKED, VERSION)
+        wire.send(HELLO, 3)
+        assert (await wire.receive(HELLO, 3)).error_code == 0, "earlier responses are still sent"
+        assert await wire.is_closed_by_peer()
+        assert (await other.ask(HELLO, 3)).error_code == 0
+    (record,) = [record for record in caplog.records if record.exc_info]
+    assert record.getMessage() == "a DescribeCluster request failed"
 
 
-def test_responses_are_sent_in_request_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        waiting: list[Deferred] = []
+async def test_responses_are_sent_in_request_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    waiting: list[Deferred] = []
 
-        def answers_when_told(request: Any, context: Any) -> Any:
-            waiting.append(Deferred())
-            return waiting[-1]
+    def answers_when_told(request: Any, context: Any) -> Any:
+        waiting.append(Deferred())
+        return waiting[-1]
 
-        async with a_node(tmp_path, monkeypatch, answers_when_told) as (_, wire):
-            wire.send(HELLO, 3)
-            wire.send(ASKED, VERSION)
-            wire.send(HELLO, 3)
-            wire.send(ASKED, VERSION)
-            assert (await wire.receive(HELLO, 3)).error_code == 0
-            await until(lambda: waiting)
-            waiting.pop().resolve(DescribeClusterResponse(cluster_id="first"))
-            assert (await wire.receive(ASKED, VERSION)).cluster_id == "first"
-            assert (await wire.receive(HELLO, 3)).error_code == 0
-            await until(lambda: waiting)
-            waiting.pop().resolve(DescribeClusterResponse(cluster_id="second"))
-            assert (await wire.receive(ASKED, VERSION)).cluster_id == "second"
-
-    asyncio.run(scenario())
+    async with a_node(tmp_path, monkeypatch, answers_when_told) as (_, wire):
+        wire.send(HELLO, 3)
+        wire.send(ASKED, VERSION)
+        wire.send(HELLO, 3)
+        wire.send(ASKED, VERSION)
+        assert (await wire.receive(HELLO, 3)).error_code == 0
+        await until(lambda: waiting)
+        waiting.pop().resolve(DescribeClusterResponse(cluster_id="first"))
+        assert (await wire.receive(ASKED, VERSION)).cluster_id == "first"
+        assert (await wire.receive(HELLO, 3)).error_code == 0
+        await until(lambda: waiting)
+        waiting.pop().resolve(DescribeClusterResponse(cluster_id="second"))
+        assert (await wire.receive(ASKED, VERSION)).cluster_id == "second"
 
 
-def test_versions_and_client_ids_may_change_from_request_to_request(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            for round_ in range(2):
-                for version in range(13):
-                    answer = await wire.ask(MetadataRequest(topics=[]), version)
-                    assert answer.brokers[0].node_id == node.node_id
-                    head = struct.pack(">hhih", 18, 0, round_, 2) + b"%02d" % version
-                    wire.writer.write(struct.pack(">i", len(head)) + head)
-                    assert (await wire.receive_frame())[:4] == struct.pack(">i", round_)
-
-    asyncio.run(scenario())
-
-
-def test_any_correlation_id_is_echoed(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            for correlation_id in (0, 1, -1, 2**31 - 1, -(2**31)):
-                head = struct.pack(">hhih", 18, 0, correlation_id, -1)
+async def test_versions_and_client_ids_may_change_from_request_to_request(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        for round_ in range(2):
+            for version in range(13):
+                answer = await wire.ask(MetadataRequest(topics=[]), version)
+                assert answer.brokers[0].node_id == node.node_id
+                head = struct.pack(">hhih", 18, 0, round_, 2) + b"%02d" % version
                 wire.writer.write(struct.pack(">i", len(head)) + head)
-                assert (await wire.receive_frame())[:4] == struct.pack(">i", correlation_id)
-
-    asyncio.run(scenario())
+                assert (await wire.receive_frame())[:4] == struct.pack(">i", round_)
 
 
-def test_api_versions_is_answered_in_every_version_with_a_plain_header(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            for version in range(6):
-                wire.send(HELLO, version)
-                frame = await wire.receive_frame()
-                answer, end = codec(ApiVersionsResponse, version).decode(frame, 4)
-                assert (answer.error_code, end) == (0, len(frame))
-                assert answer.api_keys
-
-    asyncio.run(scenario())
+async def test_any_correlation_id_is_echoed(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        for correlation_id in (0, 1, -1, 2**31 - 1, -(2**31)):
+            head = struct.pack(">hhih", 18, 0, correlation_id, -1)
+            wire.writer.write(struct.pack(">i", len(head)) + head)
+            assert (await wire.receive_frame())[:4] == struct.pack(">i", correlation_id)
 
 
-def test_a_too_new_api_versions_request_gets_the_supported_range_in_version_0(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            wire.writer.write(struct.pack(">ihhihb", 25, 18, 99, 7, -1, 0) + b"unknown fields")
+async def test_api_versions_is_answered_in_every_version_with_a_plain_header(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        for version in range(6):
+            wire.send(HELLO, version)
             frame = await wire.receive_frame()
-            answer, end = codec(ApiVersionsResponse, 0).decode(frame, 4)
-            assert (frame[:4], end) == (struct.pack(">i", 7), len(frame))
-            assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
-            assert [(each.api_key, each.min_version, each.max_version) for each in answer.api_keys] == [(18, 0, 5)]
-            assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers[0].node_id == node.node_id
-
-    asyncio.run(scenario())
+            answer, end = codec(ApiVersionsResponse, version).decode(frame, 4)
+            assert (answer.error_code, end) == (0, len(frame))
+            assert answer.api_keys
 
 
-def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period(
+async def test_a_too_new_api_versions_request_gets_the_supported_range_in_version_0(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        wire.writer.write(struct.pack(">ihhihb", 25, 18, 99, 7, -1, 0) + b"unknown fields")
+        frame = await wire.receive_frame()
+        answer, end = codec(ApiVersionsResponse, 0).decode(frame, 4)
+        assert (frame[:4], end) == (struct.pack(">i", 7), len(frame))
+        assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION
+        assert [(each.api_key, each.min_version, each.max_version) for each in answer.api_keys] == [(18, 0, 5)]
+        assert (await wire.ask(MetadataRequest(topics=[]), 12)).brokers[0].node_id == node.node_id
+
+
+async def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.broker.node.STOP_GRACE_S", 0.2)
 
-    async def scenario() -> None:
-        may_go_on = asyncio.Event()
-        ended: list[str] = []
+    may_go_on = asyncio.Event()
+    ended: list[str] = []
 
-        async def takes_long(request: DescribeClusterRequest, context: Any) -> Any:
-            try:
-                if request.include_cluster_authorized_operations:
-                    await asyncio.Event().wait()
-                await may_go_on.wait()
-            except asyncio.CancelledError:
-                ended.append("cancelled")
-                raise
-            ended.append("done")
-            return DescribeClusterResponse(cluster_id="late")
+    async def takes_long(request: DescribeClusterRequest, context: Any) -> Any:
+        try:
+            if request.include_cluster_authorized_operations:
+                await asyncio.Event().wait()
+            await may_go_on.wait()
+        except asyncio.CancelledError:
+            ended.append("cancelled")
+            raise
+        ended.append("done")
+        return DescribeClusterResponse(cluster_id="late")
 
-        async with a_node(tmp_path, monkeypatch, takes_long) as (node, wire), await Wire.to(node) as endless:
-            wire.send(ASKED, VERSION)
-            endless.send(DescribeClusterRequest(include_cluster_authorized_operations=True), VERSION)
-            await until(lambda: len(node._dispatcher._tasks) == 2)
-            stop = asyncio.create_task(node.stop())
-            await until(lambda: node.is_stopping)
-            may_go_on.set()
-            assert (await wire.receive(ASKED, VERSION)).cluster_id == "late"
-            assert await endless.is_closed_by_peer()
-            await stop
-        assert ended == ["done", "cancelled"]
-        assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
-
-    asyncio.run(scenario())
+    async with a_node(tmp_path, monkeypatch, takes_long) as (node, wire), await Wire.to(node) as endless:
+        wire.send(ASKED, VERSION)
+        endless.send(DescribeClusterRequest(include_cluster_authorized_operations=True), VERSION)
+        await until(lambda: len(node._dispatcher._tasks) == 2)
+        stop = asyncio.create_task(node.stop())
+        await until(lambda: node.is_stopping)
+        may_go_on.set()
+        assert (await wire.receive(ASKED, VERSION)).cluster_id == "late"
+        assert await endless.is_closed_by_peer()
+        await stop
+    assert ended == ["done", "cancelled"]
+    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-def test_requests_are_counted_by_api(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            for _ in range(3):
-                await wire.ask(HELLO, 3)
-            await wire.ask(MetadataRequest(topics=[]), 12)
-            assert (node.metrics.requests[18], node.metrics.requests[3]) == (3, 1)
-
-    asyncio.run(scenario())
+async def test_requests_are_counted_by_api(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        for _ in range(3):
+            await wire.ask(HELLO, 3)
+        await wire.ask(MetadataRequest(topics=[]), 12)
+        assert (node.metrics.requests[18], node.metrics.requests[3]) == (3, 1)
 
 
 @pytest.mark.parametrize("api", INTERNAL_API_BY_KEY.values(), ids=lambda api: api.name)
-def test_internal_apis_are_not_served_to_clients(
+async def test_internal_apis_are_not_served_to_clients(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, api: InternalApi
 ) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-            wire.writer.write(request_frame(api.key, 0, 1, codec(api.request, 0).encode(api.request())))
-            assert await wire.is_closed_by_peer()
-            assert api.key not in node.metrics.requests
-
-    asyncio.run(scenario())
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        wire.writer.write(request_frame(api.key, 0, 1, codec(api.request, 0).encode(api.request())))
+        assert await wire.is_closed_by_peer()
+        assert api.key not in node.metrics.requests
     assert f"unknown api key {api.key}, which nodes use among themselves: join must name internal.listen" in caplog.text
 
 
-def test_a_handler_that_fails_to_load_closes_the_connection_and_is_logged(
+async def test_a_handler_that_fails_to_load_closes_the_connection_and_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     failures = [OSError(errno.EMFILE, os.strerror(errno.EMFILE))]
@@ -236,5 +209,5 @@ def test_a_handler_that_fails_to_load_closes_the_connection_and_is_logged(
                 assert (await wire.ask(ASKED, VERSION)).brokers
 
     with caplog.at_level(logging.INFO):
-        asyncio.run(scenario())
+        await scenario()
     assert "the handler for DescribeCluster can't be loaded now: Too many open files" in caplog.text

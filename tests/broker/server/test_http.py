@@ -6,7 +6,7 @@ import asyncio
 import gc
 import socket
 import threading
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -26,6 +26,8 @@ from walrusmq.broker.server.http import (
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.time_slicer import TimeSlicer
 
+pytestmark = pytest.mark.timeout(PATIENCE_S)
+
 PATIENCE_S = 10.0
 GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -41,14 +43,6 @@ async def serving(
         yield server
     finally:
         await server.stop()
-
-
-def run(scenario: Callable[[], Awaitable[None]]) -> None:
-    async def bounded() -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            await scenario()
-
-    asyncio.run(bounded())
 
 
 async def exchange(server: HttpServer, sent: bytes) -> bytes:
@@ -154,159 +148,116 @@ def test_dates_are_in_http_form() -> None:
     assert http_date(784111777) == "Sun, 06 Nov 1994 08:49:37 GMT"
 
 
-def test_a_scrape_shows_the_metrics() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, closing("/metrics"))
-            assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
-            assert b'walrus_requests_total{api="Produce"} 0.0' in answer
-
-    run(scenario)
+async def test_a_scrape_shows_the_metrics() -> None:
+    async with serving() as server:
+        answer = await exchange(server, closing("/metrics"))
+        assert answer.startswith(b"HTTP/1.1 200 OK\r\n")
+        assert b'walrus_requests_total{api="Produce"} 0.0' in answer
 
 
-def test_a_scraper_that_asks_for_openmetrics_gets_it() -> None:
-    async def scenario() -> None:
-        sent = b"GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text;version=1.0.0\r\n\r\n"
-        async with serving() as server:
-            answer = await exchange(server, sent)
-            assert b"Content-Type: application/openmetrics-text" in answer
-            assert answer.endswith(b"# EOF\n")
-
-    run(scenario)
+async def test_a_scraper_that_asks_for_openmetrics_gets_it() -> None:
+    sent = b"GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text;version=1.0.0\r\n\r\n"
+    async with serving() as server:
+        answer = await exchange(server, sent)
+        assert b"Content-Type: application/openmetrics-text" in answer
+        assert answer.endswith(b"# EOF\n")
 
 
-def test_the_first_scrape_leaves_no_thread_behind() -> None:
-    async def scenario() -> None:
-        before = threading.active_count()
-        async with serving() as server:
-            await exchange(server, closing("/metrics"))
-        assert threading.active_count() == before
-
-    run(scenario)
+async def test_the_first_scrape_leaves_no_thread_behind() -> None:
+    before = threading.active_count()
+    async with serving() as server:
+        await exchange(server, closing("/metrics"))
+    assert threading.active_count() == before
 
 
-def test_health_is_ok_while_the_loop_runs() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            assert (await exchange(server, closing("/healthz"))).endswith(b"\r\n\r\nok\n")
-
-    run(scenario)
+async def test_health_is_ok_while_the_loop_runs() -> None:
+    async with serving() as server:
+        assert (await exchange(server, closing("/healthz"))).endswith(b"\r\n\r\nok\n")
 
 
-def test_readyz_lists_the_reasons_until_there_are_none() -> None:
-    async def scenario() -> None:
-        reasons: list[str] = ["disk full on /data", "no quorum"]
-        async with serving(lambda: reasons) as server:
-            answer = await exchange(server, closing("/readyz"))
-            assert answer.startswith(b"HTTP/1.1 503 ")
-            assert answer.endswith(b"\r\n\r\ndisk full on /data\nno quorum\n")
-            reasons.clear()
-            assert (await exchange(server, closing("/readyz"))).startswith(b"HTTP/1.1 200 ")
-
-    run(scenario)
+async def test_readyz_lists_the_reasons_until_there_are_none() -> None:
+    reasons: list[str] = ["disk full on /data", "no quorum"]
+    async with serving(lambda: reasons) as server:
+        answer = await exchange(server, closing("/readyz"))
+        assert answer.startswith(b"HTTP/1.1 503 ")
+        assert answer.endswith(b"\r\n\r\ndisk full on /data\nno quorum\n")
+        reasons.clear()
+        assert (await exchange(server, closing("/readyz"))).startswith(b"HTTP/1.1 200 ")
 
 
-def test_an_unknown_path_gets_404_with_the_known_paths() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, closing("/nothing"))
-            assert answer.startswith(b"HTTP/1.1 404 ")
-            assert b"/metrics" in answer
-
-    run(scenario)
+async def test_an_unknown_path_gets_404_with_the_known_paths() -> None:
+    async with serving() as server:
+        answer = await exchange(server, closing("/nothing"))
+        assert answer.startswith(b"HTTP/1.1 404 ")
+        assert b"/metrics" in answer
 
 
-def test_an_unsupported_method_gets_405_with_an_allow_header() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, closing("/metrics", "DELETE"))
-            assert answer.startswith(b"HTTP/1.1 405 ")
-            assert b"Allow: GET, HEAD\r\n" in answer
-
-    run(scenario)
+async def test_an_unsupported_method_gets_405_with_an_allow_header() -> None:
+    async with serving() as server:
+        answer = await exchange(server, closing("/metrics", "DELETE"))
+        assert answer.startswith(b"HTTP/1.1 405 ")
+        assert b"Allow: GET, HEAD\r\n" in answer
 
 
-def test_head_has_the_headers_of_get_and_no_body() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, closing("/healthz", "HEAD"))
-            assert b"Content-Length: 3\r\n" in answer
-            assert answer.endswith(b"\r\n\r\n")
-
-    run(scenario)
+async def test_head_has_the_headers_of_get_and_no_body() -> None:
+    async with serving() as server:
+        answer = await exchange(server, closing("/healthz", "HEAD"))
+        assert b"Content-Length: 3\r\n" in answer
+        assert answer.endswith(b"\r\n\r\n")
 
 
-def test_a_connection_serves_one_request_after_another() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
-            for _ in range(3):
-                writer.write(GET)
-                status, headers, body = await read_answer(reader)
-                assert (status, headers["connection"], body) == (200, "keep-alive", b"ok\n")
-            writer.close()
-
-    run(scenario)
-
-
-def test_pipelined_requests_are_answered_in_order() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            answer = await exchange(server, GET + b"\r\n" + GET + closing("/readyz"))
-            assert [part[:3] for part in answer.split(b"\r\n\r\n")[1:]] == [b"ok\n", b"ok\n", b"rea"]
-
-    run(scenario)
-
-
-def test_a_request_may_come_byte_by_byte() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
-            for byte in closing("/healthz"):
-                writer.write(bytes([byte]))
-                await writer.drain()
-            assert (await reader.read()).endswith(b"ok\n")
-            writer.close()
-
-    run(scenario)
-
-
-def test_a_half_closed_connection_still_gets_its_response() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
+async def test_a_connection_serves_one_request_after_another() -> None:
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        for _ in range(3):
             writer.write(GET)
-            writer.write_eof()
-            assert (await reader.read()).endswith(b"ok\n")
-            writer.close()
+            status, headers, body = await read_answer(reader)
+            assert (status, headers["connection"], body) == (200, "keep-alive", b"ok\n")
+        writer.close()
 
-    run(scenario)
+
+async def test_pipelined_requests_are_answered_in_order() -> None:
+    async with serving() as server:
+        answer = await exchange(server, GET + b"\r\n" + GET + closing("/readyz"))
+        assert [part[:3] for part in answer.split(b"\r\n\r\n")[1:]] == [b"ok\n", b"ok\n", b"rea"]
+
+
+async def test_a_request_may_come_byte_by_byte() -> None:
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        for byte in closing("/healthz"):
+            writer.write(bytes([byte]))
+            await writer.drain()
+        assert (await reader.read()).endswith(b"ok\n")
+        writer.close()
+
+
+async def test_a_half_closed_connection_still_gets_its_response() -> None:
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        writer.write(GET)
+        writer.write_eof()
+        assert (await reader.read()).endswith(b"ok\n")
+        writer.close()
 
 
 @pytest.mark.parametrize(
     "sent", [b"\x00\x00\x00\x12garbage", b"\x16\x03\x01\x02", b"GET / HTTP/9\r\n\r\n", b"GET / HTTP/1.0\n\n"]
 )
-def test_garbage_gets_400_and_is_disconnected(sent: bytes) -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            assert (await exchange(server, sent)).startswith(b"HTTP/1.1 400 ")
-
-    run(scenario)
+async def test_garbage_gets_400_and_is_disconnected(sent: bytes) -> None:
+    async with serving() as server:
+        assert (await exchange(server, sent)).startswith(b"HTTP/1.1 400 ")
 
 
-def test_a_body_is_not_read_as_the_next_request() -> None:
-    async def scenario() -> None:
-        smuggled = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"
-        head = b"GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
-        async with serving() as server:
-            answer = await exchange(server, head + smuggled)
-            assert answer.count(b"HTTP/1.1 ") == 1
-            assert answer.endswith(b"ok\n")
-
-    run(scenario)
+async def test_a_body_is_not_read_as_the_next_request() -> None:
+    smuggled = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"
+    head = b"GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(smuggled)
+    async with serving() as server:
+        answer = await exchange(server, head + smuggled)
+        assert answer.count(b"HTTP/1.1 ") == 1
+        assert answer.endswith(b"ok\n")
 
 
-@pytest.mark.asyncio
 @pytest.mark.parametrize(
     ("start", "filler", "status"), [(b"GET / HTTP/1.1\r\nX: ", b"x", 431), (b"", b"\r\n", 431), (b"GET /", b"x", 414)]
 )
@@ -320,70 +271,58 @@ async def test_an_endless_head_is_refused_at_its_limit(start: bytes, filler: byt
     [b"", b"GET /hea", b"no HTTP at all", b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 200],
     ids=["nothing", "half a request", "garbage", "scrapes without end"],
 )
-def test_probes_are_answered_however_many_others_hold_connections(said: bytes) -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            held = []
-            for _ in range(5):
-                # the loop doesn't run in between, so all are accepted in one iteration
-                crowd = [socket.create_connection(server.address) for _ in range(MAX_CONNECTIONS)]
-                for each in crowd:
-                    each.sendall(said)
-                assert (await exchange(server, closing("/healthz"))).startswith(b"HTTP/1.1 200 ")
-                held += crowd
-            assert len(server.connections) <= MAX_CONNECTIONS
-            for each in held:
-                each.close()
-
-    run(scenario)
+async def test_probes_are_answered_however_many_others_hold_connections(said: bytes) -> None:
+    async with serving() as server:
+        held = []
+        for _ in range(5):
+            # the loop doesn't run in between, so all are accepted in one iteration
+            crowd = [socket.create_connection(server.address) for _ in range(MAX_CONNECTIONS)]
+            for each in crowd:
+                each.sendall(said)
+            assert (await exchange(server, closing("/healthz"))).startswith(b"HTTP/1.1 200 ")
+            held += crowd
+        assert len(server.connections) <= MAX_CONNECTIONS
+        for each in held:
+            each.close()
 
 
-def test_the_longest_idle_connection_is_closed_at_the_limit() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            scraper, silent, *_ = [await asyncio.open_connection(*server.address) for _ in range(MAX_CONNECTIONS)]
-            await ask(scraper)
-            newcomer = await asyncio.open_connection(*server.address)
-            await ask(newcomer)
-            await ask(scraper)
-            with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
-                await silent[0].readexactly(1)
-
-    run(scenario)
+async def test_the_longest_idle_connection_is_closed_at_the_limit() -> None:
+    async with serving() as server:
+        scraper, silent, *_ = [await asyncio.open_connection(*server.address) for _ in range(MAX_CONNECTIONS)]
+        await ask(scraper)
+        newcomer = await asyncio.open_connection(*server.address)
+        await ask(newcomer)
+        await ask(scraper)
+        with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
+            await silent[0].readexactly(1)
 
 
-def test_new_connections_get_503_while_all_others_are_busy() -> None:
-    async def scenario() -> None:
-        all_wait, release = asyncio.Barrier(MAX_CONNECTIONS + 1), asyncio.Event()
+async def test_new_connections_get_503_while_all_others_are_busy() -> None:
+    all_wait, release = asyncio.Barrier(MAX_CONNECTIONS + 1), asyncio.Event()
 
-        async def slow(_: HttpRequest) -> HttpResponse:
-            await all_wait.wait()
-            await release.wait()
-            return HttpResponse(200, b"")
+    async def slow(_: HttpRequest) -> HttpResponse:
+        await all_wait.wait()
+        await release.wait()
+        return HttpResponse(200, b"")
 
-        server = HttpServer(("127.0.0.1", 0), {"/slow": slow})
-        await server.start()
-        try:
-            held = [asyncio.ensure_future(exchange(server, closing("/slow"))) for _ in range(MAX_CONNECTIONS)]
-            await all_wait.wait()
-            assert (await exchange(server, closing("/slow"))).startswith(b"HTTP/1.1 503 ")
-            release.set()
-            assert all(answer.startswith(b"HTTP/1.1 200 ") for answer in await asyncio.gather(*held))
-        finally:
-            await server.stop()
-
-    run(scenario)
+    server = HttpServer(("127.0.0.1", 0), {"/slow": slow})
+    await server.start()
+    try:
+        held = [asyncio.ensure_future(exchange(server, closing("/slow"))) for _ in range(MAX_CONNECTIONS)]
+        await all_wait.wait()
+        assert (await exchange(server, closing("/slow"))).startswith(b"HTTP/1.1 503 ")
+        release.set()
+        assert all(answer.startswith(b"HTTP/1.1 200 ") for answer in await asyncio.gather(*held))
+    finally:
+        await server.stop()
 
 
-def test_a_flood_of_garbage_is_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_flood_of_garbage_is_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "walrusmq.http")
 
-    async def scenario() -> None:
-        async with serving() as server:
-            for _ in range(20):
-                assert (await exchange(server, b"\x16\x03\x01")).startswith(b"HTTP/1.1 400 ")
-
-    run(scenario)
+    async with serving() as server:
+        for _ in range(20):
+            assert (await exchange(server, b"\x16\x03\x01")).startswith(b"HTTP/1.1 400 ")
     (line,) = [record.getMessage() for record in caplog.records]
     assert line.startswith("refused ")
     assert " on the HTTP port: " in line
@@ -391,63 +330,51 @@ def test_a_flood_of_garbage_is_one_log_line(caplog: pytest.LogCaptureFixture) ->
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /healthz HT"])
-def test_a_client_that_never_ends_its_request_is_cut_off(sent: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_never_ends_its_request_is_cut_off(sent: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "HEAD_TIMEOUT_S", 0.05)
 
-    async def scenario() -> None:
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
-            writer.write(sent)
-            with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
-                await reader.readexactly(1)
-            writer.close()
-
-    run(scenario)
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        writer.write(sent)
+        with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
+            await reader.readexactly(1)
+        writer.close()
 
 
-def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "IDLE_TIMEOUT_S", 0.05)
 
-    async def scenario() -> None:
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
-            writer.write(GET)
-            await read_answer(reader)
-            with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
-                await reader.readexactly(1)
-            writer.close()
-
-    run(scenario)
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        writer.write(GET)
+        await read_answer(reader)
+        with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
+            await reader.readexactly(1)
+        writer.close()
 
 
-def test_a_failing_page_returns_500_and_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failing_page_returns_500_and_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     async def broken(request: HttpRequest) -> HttpResponse:
         raise RuntimeError("the gauge broke")
 
-    async def scenario() -> None:
-        server = HttpServer(("127.0.0.1", 0), {"/broken": broken})
-        await server.start()
-        assert (await exchange(server, closing("/broken"))).startswith(b"HTTP/1.1 500 ")
-        await server.stop()
-
-    run(scenario)
+    server = HttpServer(("127.0.0.1", 0), {"/broken": broken})
+    await server.start()
+    assert (await exchange(server, closing("/broken"))).startswith(b"HTTP/1.1 500 ")
+    await server.stop()
     assert "the gauge broke" in caplog.text
 
 
-def test_stopping_drops_open_connections_and_leaves_no_task() -> None:
-    async def scenario() -> None:
-        before = asyncio.all_tasks()
-        async with serving() as server:
-            reader, writer = await asyncio.open_connection(*server.address)
-            writer.write(GET)
-            await read_answer(reader)
-        assert not server.connections
-        assert asyncio.all_tasks() == before
-        with pytest.raises(OSError, match=r".*"):
-            await asyncio.open_connection(*server.address)
-        writer.close()
-
-    run(scenario)
+async def test_stopping_drops_open_connections_and_leaves_no_task() -> None:
+    before = asyncio.all_tasks()
+    async with serving() as server:
+        reader, writer = await asyncio.open_connection(*server.address)
+        writer.write(GET)
+        await read_answer(reader)
+    assert not server.connections
+    assert asyncio.all_tasks() == before
+    with pytest.raises(OSError, match=r".*"):
+        await asyncio.open_connection(*server.address)
+    writer.close()
 
 
 def test_a_client_that_disconnects_before_its_response_leaves_nothing_behind(caplog: pytest.LogCaptureFixture) -> None:
@@ -466,106 +393,93 @@ def test_a_client_that_disconnects_before_its_response_leaves_nothing_behind(cap
             await asyncio.sleep(0.001)
         await server.stop()
 
-    run(scenario)
+    asyncio.run(scenario())
     gc.collect()  # asyncio logs an unretrieved exception when its task is collected
     assert caplog.text == ""
 
 
-def test_a_page_that_waits_doesnt_hold_up_a_stop() -> None:
-    async def scenario() -> None:
-        is_asked = asyncio.Event()
+async def test_a_page_that_waits_doesnt_hold_up_a_stop() -> None:
+    is_asked = asyncio.Event()
 
-        async def slow(request: HttpRequest) -> HttpResponse:
-            is_asked.set()
-            await asyncio.Event().wait()
-            raise AssertionError
+    async def slow(request: HttpRequest) -> HttpResponse:
+        is_asked.set()
+        await asyncio.Event().wait()
+        raise AssertionError
 
-        server = HttpServer(("127.0.0.1", 0), {"/slow": slow})
-        await server.start()
-        asking = asyncio.create_task(exchange(server, closing("/slow")))
-        await is_asked.wait()
-        await server.stop()
-        with suppress(ConnectionError):
-            assert await asking == b""
-
-    run(scenario)
+    server = HttpServer(("127.0.0.1", 0), {"/slow": slow})
+    await server.start()
+    asking = asyncio.create_task(exchange(server, closing("/slow")))
+    await is_asked.wait()
+    await server.stop()
+    with suppress(ConnectionError):
+        assert await asking == b""
 
 
-def test_a_port_in_use_fails_the_start() -> None:
-    async def scenario() -> None:
-        async with serving() as server:
-            second = HttpServer(server.address, {})
-            with pytest.raises(OSError, match="in use"):
-                await second.start()
-            await second.stop()
-
-    run(scenario)
+async def test_a_port_in_use_fails_the_start() -> None:
+    async with serving() as server:
+        second = HttpServer(server.address, {})
+        with pytest.raises(OSError, match="in use"):
+            await second.start()
+        await second.stop()
 
 
-def test_a_stream_runs_until_the_client_disconnects() -> None:
-    async def scenario() -> None:
-        has_ended = asyncio.Event()
+async def test_a_stream_runs_until_the_client_disconnects() -> None:
+    has_ended = asyncio.Event()
 
-        async def numbers() -> AsyncGenerator[bytes, None]:
-            try:
-                for number in range(1_000_000):
-                    yield b"%d\n" % number
-                    await asyncio.sleep(0)
-            finally:
-                has_ended.set()
+    async def numbers() -> AsyncGenerator[bytes, None]:
+        try:
+            for number in range(1_000_000):
+                yield b"%d\n" % number
+                await asyncio.sleep(0)
+        finally:
+            has_ended.set()
 
-        async def page(request: HttpRequest) -> HttpResponse:
-            return HttpResponse(200, b"begin\n", stream=numbers())
+    async def page(request: HttpRequest) -> HttpResponse:
+        return HttpResponse(200, b"begin\n", stream=numbers())
 
-        server = HttpServer(("127.0.0.1", 0), {"/": page})
-        await server.start()
-        reader, writer = await asyncio.open_connection(*server.address)
-        writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-        head = await reader.readuntil(b"\r\n\r\n")
-        assert b"Content-Length" not in head
-        assert b"Connection: close" in head
-        assert await reader.readuntil(b"2\n") == b"begin\n0\n1\n2\n"
-        writer.close()
-        await has_ended.wait()
-        assert (await exchange(server, closing("/", "HEAD"))).endswith(b"\r\n\r\n")
-        await server.stop()
-        assert len(asyncio.all_tasks()) == 1
-
-    run(scenario)
+    server = HttpServer(("127.0.0.1", 0), {"/": page})
+    await server.start()
+    reader, writer = await asyncio.open_connection(*server.address)
+    writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+    head = await reader.readuntil(b"\r\n\r\n")
+    assert b"Content-Length" not in head
+    assert b"Connection: close" in head
+    assert await reader.readuntil(b"2\n") == b"begin\n0\n1\n2\n"
+    writer.close()
+    await has_ended.wait()
+    assert (await exchange(server, closing("/", "HEAD"))).endswith(b"\r\n\r\n")
+    await server.stop()
+    assert len(asyncio.all_tasks()) == 1
 
 
-def test_a_stream_applies_backpressure_and_drops_a_stalled_client(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stream_applies_backpressure_and_drops_a_stalled_client(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "STALL_TIMEOUT_S", 0.2)
 
-    async def scenario() -> None:
-        sent = 0
-        has_ended = asyncio.Event()
+    sent = 0
+    has_ended = asyncio.Event()
 
-        async def flood() -> AsyncGenerator[bytes, None]:
-            nonlocal sent
-            try:
-                while True:
-                    sent += 1
-                    yield b"x" * (1 << 20)
-            finally:
-                has_ended.set()
+    async def flood() -> AsyncGenerator[bytes, None]:
+        nonlocal sent
+        try:
+            while True:
+                sent += 1
+                yield b"x" * (1 << 20)
+        finally:
+            has_ended.set()
 
-        async def page(request: HttpRequest) -> HttpResponse:
-            return HttpResponse(200, b"", stream=flood())
+    async def page(request: HttpRequest) -> HttpResponse:
+        return HttpResponse(200, b"", stream=flood())
 
-        server = HttpServer(("127.0.0.1", 0), {"/": page})
-        await server.start()
-        _, writer = await asyncio.open_connection(*server.address)
-        writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-        await has_ended.wait()
-        assert sent < 100
-        writer.close()
-        await server.stop()
-
-    run(scenario)
+    server = HttpServer(("127.0.0.1", 0), {"/": page})
+    await server.start()
+    _, writer = await asyncio.open_connection(*server.address)
+    writer.write(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+    await has_ended.wait()
+    assert sent < 100
+    writer.close()
+    await server.stop()
 
 
-@pytest.mark.asyncio
 async def test_a_long_last_response_is_sent_whole_however_long_that_takes(monkeypatch):
     monkeypatch.setattr(http, "DRAIN_TIMEOUT_S", 0)
     body = bytes(20 << 20)

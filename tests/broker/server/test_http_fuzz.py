@@ -6,7 +6,6 @@ import re
 import time
 from contextlib import suppress
 
-import pytest
 from support.embedded import running_node
 from support.live_events import get
 
@@ -49,7 +48,6 @@ def test_a_request_is_incomplete_wherever_it_is_cut():
     assert received == b"GE"
 
 
-@pytest.mark.asyncio
 async def test_no_query_or_accept_header_makes_a_page_fail_or_slow(tmp_path, chance):
     queries = (b"topic=", b"&", b"=", b"%", b"%ff", b"%00", b"%ed%a0%80", b"+", b";", b"9", b"?")
     versions = (b"1", b".", b"x", b"-", b"_", b",", b";", b"=", b";escaping=", "\N{SUPERSCRIPT TWO}".encode())

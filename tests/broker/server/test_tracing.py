@@ -17,8 +17,6 @@ from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.tracing import MAX_LINES_PER_S, SAMPLED_REQUESTS
 from walrusmq.metrics.catalogue import REQUEST_PHASES
 
-pytestmark = pytest.mark.asyncio
-
 PRODUCE = produce("t", batch_of(b"x"))
 
 

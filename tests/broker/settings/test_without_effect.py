@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any
 
@@ -80,19 +79,16 @@ def test_topic_configs_from_terraform_and_similar_tools_are_accepted() -> None:
         validate("remote.storage.enable", "true")
 
 
-def test_ignored_settings_are_stored_and_described(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with running_node(tmp_path, num_io_threads=3) as node, await Wire.to(node) as wire:
-            await create_topic(wire, "t", min_insync_replicas="2")
-            change = alter.AlterableConfig(name="log.cleaner.threads", config_operation=0, value="4")
-            resource = alter.AlterConfigsResource(resource_type=BROKER, resource_name="", configs=[change])
-            answer = await wire.ask(alter.IncrementalAlterConfigsRequest(resources=[resource]), 1)
-            assert answer.responses[0].error_code == 0, answer.responses[0].error_message
-        async with running_node(tmp_path, num_io_threads=3) as node, await Wire.to(node) as wire:
-            assert (await described(wire, TOPIC, "t"))["min.insync.replicas"].value == "2"
-            broker = await described(wire, BROKER, "1")
-            assert (broker["log.cleaner.threads"].value, broker["num.io.threads"].value) == ("4", "3")
-            assert broker["advertised.listeners"].value == "PLAINTEXT://{}:{}".format(*node.listen_address)
-            assert [*await described(wire, BROKER, "")] == ["log.cleaner.threads"]
-
-    asyncio.run(scenario())
+async def test_ignored_settings_are_stored_and_described(tmp_path: Path) -> None:
+    async with running_node(tmp_path, num_io_threads=3) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", min_insync_replicas="2")
+        change = alter.AlterableConfig(name="log.cleaner.threads", config_operation=0, value="4")
+        resource = alter.AlterConfigsResource(resource_type=BROKER, resource_name="", configs=[change])
+        answer = await wire.ask(alter.IncrementalAlterConfigsRequest(resources=[resource]), 1)
+        assert answer.responses[0].error_code == 0, answer.responses[0].error_message
+    async with running_node(tmp_path, num_io_threads=3) as node, await Wire.to(node) as wire:
+        assert (await described(wire, TOPIC, "t"))["min.insync.replicas"].value == "2"
+        broker = await described(wire, BROKER, "1")
+        assert (broker["log.cleaner.threads"].value, broker["num.io.threads"].value) == ("4", "3")
+        assert broker["advertised.listeners"].value == "PLAINTEXT://{}:{}".format(*node.listen_address)
+        assert [*await described(wire, BROKER, "")] == ["log.cleaner.threads"]

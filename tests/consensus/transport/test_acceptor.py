@@ -8,7 +8,7 @@ import dataclasses
 import logging
 import socket
 import struct
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator
 from random import Random
 from typing import Any
 
@@ -43,10 +43,6 @@ QUICK_VALUES = dataclasses.asdict(QUICK)
 FUZZED_CONNECTIONS = 150
 FORWARD_PROPOSE_KEY = 10_005
 API_VERSIONS_FRAME = struct.pack(">hhih", 18, 0, 1, -1)
-
-
-def run(story: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(story)
 
 
 @contextlib.asynccontextmanager
@@ -89,7 +85,7 @@ STRAYS = {
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 @pytest.mark.parametrize("who", STRAYS)
-def test_stray_connections_are_closed_with_one_log_line_and_no_response(
+async def test_stray_connections_are_closed_with_one_log_line_and_no_response(
     who: str, secret: str | None, caplog: Any
 ) -> None:
     data, words = STRAYS[who]
@@ -102,191 +98,158 @@ def test_stray_connections_are_closed_with_one_log_line_and_no_response(
             assert living.transport.counters.connections_refused == {"bad_hello": 1}
 
     with caplog.at_level(logging.INFO):
-        run(story())
+        await story()
     assert [words in line for line in lines(caplog)] == [True]
 
 
-def test_a_flood_of_stray_connections_does_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
-    async def story() -> None:
-        async with node() as living:
-            for _ in range(100):
-                async with RawDialer.to(living.address) as raw:
-                    raw.send(b"GET / HTTP/1.1\r\n\r\n")
-                    assert await raw.is_closed()
-            assert living.transport.counters.connections_refused["bad_hello"] == 100
-
-    run(story())
+async def test_a_flood_of_stray_connections_does_not_flood_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    async with node() as living:
+        for _ in range(100):
+            async with RawDialer.to(living.address) as raw:
+                raw.send(b"GET / HTTP/1.1\r\n\r\n")
+                assert await raw.is_closed()
+        assert living.transport.counters.connections_refused["bad_hello"] == 100
     assert len(lines(caplog)) < 10
 
 
-def test_a_replayed_hello_is_refused() -> None:
-    async def story() -> None:
-        async with node(secret=SECRET) as living:
-            async with RawDialer.to(living.address) as raw:
-                await raw.greet(secret=SECRET)
-                recorded = list(raw.sent)
-            await until(lambda: not living.transport._acceptor.connections)
-            async with RawDialer.to(living.address) as thief:
-                thief.send(recorded[0])
-                first = await thief.frame()
-                assert codec(HelloResponse, 0).decode(first, 5)[0].needs_proof
-                thief.send(recorded[1])
-                answered, _ = codec(HelloProofResponse, 0).decode(await thief.frame(), 5)
-                assert (answered.error_code, answered.proof) == (HelloError.WRONG_SECRET, b"")
-                assert await thief.is_closed()
-            assert living.transport.counters.connections_refused == {"wrong_secret": 1}
-
-    run(story())
+async def test_a_replayed_hello_is_refused() -> None:
+    async with node(secret=SECRET) as living:
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet(secret=SECRET)
+            recorded = list(raw.sent)
+        await until(lambda: not living.transport._acceptor.connections)
+        async with RawDialer.to(living.address) as thief:
+            thief.send(recorded[0])
+            first = await thief.frame()
+            assert codec(HelloResponse, 0).decode(first, 5)[0].needs_proof
+            thief.send(recorded[1])
+            answered, _ = codec(HelloProofResponse, 0).decode(await thief.frame(), 5)
+            assert (answered.error_code, answered.proof) == (HelloError.WRONG_SECRET, b"")
+            assert await thief.is_closed()
+        assert living.transport.counters.connections_refused == {"wrong_secret": 1}
 
 
 @pytest.mark.parametrize("start", [b"", b"\0\0", b"\0\0\0\x40\x27\x10"])
-def test_an_unfinished_hello_times_out(start: bytes) -> None:
-    async def story() -> None:
-        async with node() as living, RawDialer.to(living.address) as slow:
-            slow.send(start)
-            assert await slow.is_closed()
-            assert living.transport.counters.connections_refused == {"slow_hello": 1}
-
-    run(story())
+async def test_an_unfinished_hello_times_out(start: bytes) -> None:
+    async with node() as living, RawDialer.to(living.address) as slow:
+        slow.send(start)
+        assert await slow.is_closed()
+        assert living.transport.counters.connections_refused == {"slow_hello": 1}
 
 
-def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
-    async def story() -> None:
-        async with node() as living, RawDialer.to(living.address) as slow:
-            slow.send(struct.pack(">i", 4000))
-            began = asyncio.get_running_loop().time()
-            with contextlib.suppress(ConnectionError):
-                while living.transport.counters.connections_refused.total() == 0:
-                    slow.send(b"\0")
-                    await asyncio.sleep(0.01)
-                    held = [each._reader.buffer_bytes for each in living.transport._acceptor.connections]
-                    assert held in ([], [FIRST_BUFFER_BYTES])
-                    assert asyncio.get_running_loop().time() - began < 5
-
-    run(story())
+async def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
+    async with node() as living, RawDialer.to(living.address) as slow:
+        slow.send(struct.pack(">i", 4000))
+        began = asyncio.get_running_loop().time()
+        with contextlib.suppress(ConnectionError):
+            while living.transport.counters.connections_refused.total() == 0:
+                slow.send(b"\0")
+                await asyncio.sleep(0.01)
+                held = [each._reader.buffer_bytes for each in living.transport._acceptor.connections]
+                assert held in ([], [FIRST_BUFFER_BYTES])
+                assert asyncio.get_running_loop().time() - began < 5
 
 
-def test_idle_unauthenticated_connections_do_not_lock_nodes_out() -> None:
+async def test_idle_unauthenticated_connections_do_not_lock_nodes_out() -> None:
     limits = TransportLimits(unproven_connections=10)
 
-    async def story() -> None:
-        patient = TransportTimes(handshake_ms=60_000)
-        async with node(limits=limits, times=patient) as living, contextlib.AsyncExitStack() as stack:
-            crowd = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(30)]
-            assert all([await raw.is_closed() for raw in crowd[:20]])
-            assert living.transport.counters.connections_refused == {"unproven_connections": 20}
-            one = await Node(1).start()
-            one.meet({2: living.address})
-            await until(lambda: one.transport.is_up(2))
-            await one.stop()
-
-    run(story())
+    patient = TransportTimes(handshake_ms=60_000)
+    async with node(limits=limits, times=patient) as living, contextlib.AsyncExitStack() as stack:
+        crowd = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(30)]
+        assert all([await raw.is_closed() for raw in crowd[:20]])
+        assert living.transport.counters.connections_refused == {"unproven_connections": 20}
+        one = await Node(1).start()
+        one.meet({2: living.address})
+        await until(lambda: one.transport.is_up(2))
+        await one.stop()
 
 
-def test_a_burst_of_unauthenticated_connections_does_not_lock_nodes_out() -> None:
+async def test_a_burst_of_unauthenticated_connections_does_not_lock_nodes_out() -> None:
     limits = TransportLimits(connections=20, unproven_connections=10)
 
-    async def story() -> None:
-        patient = TransportTimes(handshake_ms=60_000)
-        async with node(limits=limits, times=patient) as living:
-            # the loop doesn't run in between, so it accepts them all in one turn
-            crowd = [socket.create_connection(living.address) for _ in range(50)]
-            refused = living.transport.counters.connections_refused
-            await until(lambda: refused.total() == 40)
-            assert refused == {"unproven_connections": 40}
-            await until(lambda: len(living.transport._acceptor.connections) == 10)
-            one = await Node(1).start()
-            one.meet({2: living.address})
-            await until(lambda: one.transport.is_up(2))
-            await one.stop()
-            for stranger in crowd:
-                stranger.close()
-
-    run(story())
+    patient = TransportTimes(handshake_ms=60_000)
+    async with node(limits=limits, times=patient) as living:
+        # the loop doesn't run in between, so it accepts them all in one turn
+        crowd = [socket.create_connection(living.address) for _ in range(50)]
+        refused = living.transport.counters.connections_refused
+        await until(lambda: refused.total() == 40)
+        assert refused == {"unproven_connections": 40}
+        await until(lambda: len(living.transport._acceptor.connections) == 10)
+        one = await Node(1).start()
+        one.meet({2: living.address})
+        await until(lambda: one.transport.is_up(2))
+        await one.stop()
+        for stranger in crowd:
+            stranger.close()
 
 
-def test_the_connection_limit_is_enforced() -> None:
+async def test_the_connection_limit_is_enforced() -> None:
     limits = TransportLimits(connections=5)
 
-    async def story() -> None:
-        living = await Node(2, limits=limits).start()
-        async with contextlib.AsyncExitStack() as stack:
-            for number in range(5):
-                raw = await stack.enter_async_context(RawDialer.to(living.address))
-                await raw.greet(identity(10 + number))
-            late = await stack.enter_async_context(RawDialer.to(living.address))
-            assert await late.is_closed()
-            assert living.transport.counters.connections_refused == {"connections": 1}
-        await living.stop()
-
-    run(story())
+    living = await Node(2, limits=limits).start()
+    async with contextlib.AsyncExitStack() as stack:
+        for number in range(5):
+            raw = await stack.enter_async_context(RawDialer.to(living.address))
+            await raw.greet(identity(10 + number))
+        late = await stack.enter_async_context(RawDialer.to(living.address))
+        assert await late.is_closed()
+        assert living.transport.counters.connections_refused == {"connections": 1}
+    await living.stop()
 
 
-def test_a_node_has_one_connection_for_each_purpose() -> None:
-    async def story() -> None:
-        async with node() as living, contextlib.AsyncExitStack() as stack:
-            first, second, bulk = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
-            await first.greet()
-            await bulk.greet(purpose=Purpose.BULK)
-            await second.greet()
-            assert await first.is_closed()
-            assert living.transport.counters.connections_refused == {}
-            for raw in (second, bulk):
-                raw.request(1, PingRequest())
-                assert await raw.frame()
-            assert len(living.transport._acceptor.connections) == 2
-
-    run(story())
+async def test_a_node_has_one_connection_for_each_purpose() -> None:
+    async with node() as living, contextlib.AsyncExitStack() as stack:
+        first, second, bulk = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
+        await first.greet()
+        await bulk.greet(purpose=Purpose.BULK)
+        await second.greet()
+        assert await first.is_closed()
+        assert living.transport.counters.connections_refused == {}
+        for raw in (second, bulk):
+            raw.request(1, PingRequest())
+            assert await raw.frame()
+        assert len(living.transport._acceptor.connections) == 2
 
 
-def test_a_new_incarnation_closes_all_connections_of_the_old_one() -> None:
+async def test_a_new_incarnation_closes_all_connections_of_the_old_one() -> None:
     later = identity(1, incarnation=8, start_id=b"its later start.")
 
-    async def story() -> None:
-        async with node() as living, contextlib.AsyncExitStack() as stack:
-            control, bulk, newcomer = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
-            await control.greet(identity(1, incarnation=7))
-            await bulk.greet(identity(1, incarnation=7), purpose=Purpose.BULK)
-            await newcomer.greet(later)
-            assert await control.is_closed()
-            assert await bulk.is_closed()
-            assert living.transport.counters.connections_refused == {}
-
-    run(story())
+    async with node() as living, contextlib.AsyncExitStack() as stack:
+        control, bulk, newcomer = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
+        await control.greet(identity(1, incarnation=7))
+        await bulk.greet(identity(1, incarnation=7), purpose=Purpose.BULK)
+        await newcomer.greet(later)
+        assert await control.is_closed()
+        assert await bulk.is_closed()
+        assert living.transport.counters.connections_refused == {}
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_a_stop_at_any_moment_of_an_accept_leaves_nothing_behind(turns: int) -> None:
-    async def story() -> None:
-        before = Belongings.now()
-        living = await Node(2).start()
-        with socket.create_connection(living.address) as client:
-            for _ in range(turns):
-                await asyncio.sleep(0)
-            await living.stop()
-            assert living.transport.counters.connections_accepted == 0
-            client.settimeout(PATIENCE_S)
-            with contextlib.suppress(ConnectionResetError):
-                assert client.recv(1) == b""
-        assert Belongings.now() == before
-
-    run(story())
+async def test_a_stop_at_any_moment_of_an_accept_leaves_nothing_behind(turns: int) -> None:
+    before = Belongings.now()
+    living = await Node(2).start()
+    with socket.create_connection(living.address) as client:
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        await living.stop()
+        assert living.transport.counters.connections_accepted == 0
+        client.settimeout(PATIENCE_S)
+        with contextlib.suppress(ConnectionResetError):
+            assert client.recv(1) == b""
+    assert Belongings.now() == before
 
 
-def test_concurrent_joins_are_limited() -> None:
-    async def story() -> None:
-        async with node(limits=TransportLimits(join_connections=2)) as living, contextlib.AsyncExitStack() as stack:
-            raws = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
-            for raw in raws[:2]:
-                await raw.greet(NEWCOMER, purpose=Purpose.JOIN)
-            with pytest.raises(TooManyJoining, match="too many nodes are joining"):
-                await raws[2].greet(NEWCOMER, purpose=Purpose.JOIN)
-            raws[0].send(bytes(8))
-            assert await raws[0].is_closed()
-            async with RawDialer.to(living.address) as next_one:
-                await next_one.greet(NEWCOMER, purpose=Purpose.JOIN)
-
-    run(story())
+async def test_concurrent_joins_are_limited() -> None:
+    async with node(limits=TransportLimits(join_connections=2)) as living, contextlib.AsyncExitStack() as stack:
+        raws = [await stack.enter_async_context(RawDialer.to(living.address)) for _ in range(3)]
+        for raw in raws[:2]:
+            await raw.greet(NEWCOMER, purpose=Purpose.JOIN)
+        with pytest.raises(TooManyJoining, match="too many nodes are joining"):
+            await raws[2].greet(NEWCOMER, purpose=Purpose.JOIN)
+        raws[0].send(bytes(8))
+        assert await raws[0].is_closed()
+        async with RawDialer.to(living.address) as next_one:
+            await next_one.greet(NEWCOMER, purpose=Purpose.JOIN)
 
 
 EVERY_REQUEST: list[Any] = [NodeHeartbeatRequest(), ForwardProposeRequest(), JoinClusterRequest(), to_wire([])]
@@ -299,7 +262,7 @@ SERVED: dict[Purpose, list[Any]] = {
 
 
 @pytest.mark.parametrize("purpose", list(Purpose))
-def test_a_connection_only_serves_requests_for_its_purpose(purpose: Purpose) -> None:
+async def test_a_connection_only_serves_requests_for_its_purpose(purpose: Purpose) -> None:
     served = {type(request) for request in SERVED[purpose]}
 
     async def story() -> None:
@@ -311,7 +274,7 @@ def test_a_connection_only_serves_requests_for_its_purpose(purpose: Purpose) -> 
                     raw.request(1, request)
                     assert await raw.is_closed() == (type(request) not in served), request
 
-    run(story())
+    await story()
 
 
 AFTER_HELLO = {
@@ -327,115 +290,98 @@ AFTER_HELLO = {
 
 
 @pytest.mark.parametrize("what", AFTER_HELLO)
-def test_an_invalid_frame_after_the_hello_closes_the_connection(what: str, caplog: pytest.LogCaptureFixture) -> None:
+async def test_an_invalid_frame_after_the_hello_closes_the_connection(
+    what: str, caplog: pytest.LogCaptureFixture
+) -> None:
     data, words = AFTER_HELLO[what]
 
-    async def story() -> None:
-        async with node() as living:
-            async with RawDialer.to(living.address) as raw:
-                await raw.greet()
-                raw.send(data)
-                assert await raw.is_closed()
-            assert living.transport.counters.connections_refused == {"bad_request": 1}
-
-    run(story())
+    async with node() as living:
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet()
+            raw.send(data)
+            assert await raw.is_closed()
+        assert living.transport.counters.connections_refused == {"bad_request": 1}
     assert [words in line for line in lines(caplog)] == [True]
 
 
-def test_a_flood_of_requests_does_not_delay_raft_messages() -> None:
+async def test_a_flood_of_requests_does_not_delay_raft_messages() -> None:
     requests = 500
 
-    async def story() -> None:
-        async with node(limits=TransportLimits(requests_in_work=10)) as living:
-            gate = asyncio.Event()
+    async with node(limits=TransportLimits(requests_in_work=10)) as living:
+        gate = asyncio.Event()
 
-            async def slow(request: Any, peer: Any) -> Any:
-                await gate.wait()
-                return (
-                    NodeHeartbeatResponse() if isinstance(request, NodeHeartbeatRequest) else ForwardProposeResponse()
-                )
+        async def slow(request: Any, peer: Any) -> Any:
+            await gate.wait()
+            return NodeHeartbeatResponse() if isinstance(request, NodeHeartbeatRequest) else ForwardProposeResponse()
 
-            living.answer = slow
-            async with RawDialer.to(living.address) as raw:
-                await raw.greet()
-                for number in range(requests):
-                    raw.request(number, ForwardProposeRequest(command=b"x"))
-                raw.request(requests, to_wire([answer(1, 2, 7)]))
-                raw.request(requests + 1, NodeHeartbeatRequest())
-                await until(lambda: len(living.messages) == 1)
-                refused = [
-                    codec(ForwardProposeResponse, 0).decode(await raw.frame(), 5)[0] for _ in range(10, requests)
-                ]
-                assert {each.error_code for each in refused} == {ErrorCode.THROTTLING_QUOTA_EXCEEDED}
-                await until(lambda: len(living.requests) == 11)
-                assert isinstance(living.requests[-1][0], NodeHeartbeatRequest)
-                gate.set()
-                assert all([await raw.frame() for _ in range(12)])
-
-    run(story())
+        living.answer = slow
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet()
+            for number in range(requests):
+                raw.request(number, ForwardProposeRequest(command=b"x"))
+            raw.request(requests, to_wire([answer(1, 2, 7)]))
+            raw.request(requests + 1, NodeHeartbeatRequest())
+            await until(lambda: len(living.messages) == 1)
+            refused = [codec(ForwardProposeResponse, 0).decode(await raw.frame(), 5)[0] for _ in range(10, requests)]
+            assert {each.error_code for each in refused} == {ErrorCode.THROTTLING_QUOTA_EXCEEDED}
+            await until(lambda: len(living.requests) == 11)
+            assert isinstance(living.requests[-1][0], NodeHeartbeatRequest)
+            gate.set()
+            assert all([await raw.frame() for _ in range(12)])
 
 
-def test_a_flooding_bulk_connection_gets_backpressure_and_is_served_later(
+async def test_a_flooding_bulk_connection_gets_backpressure_and_is_served_later(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(INTERNAL_API_BY_KEY[FORWARD_PROPOSE_KEY], "purposes", frozenset({Purpose.BULK}))
     requests = 2_000
 
-    async def story() -> None:
-        async with node(limits=TransportLimits(requests_in_work=10)) as living:
-            gate = asyncio.Event()
+    async with node(limits=TransportLimits(requests_in_work=10)) as living:
+        gate = asyncio.Event()
 
-            async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
-                await gate.wait()
-                return ForwardProposeResponse(index=1)
+        async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
+            await gate.wait()
+            return ForwardProposeResponse(index=1)
 
-            living.answer = slow
-            async with RawDialer.to(living.address) as raw:
-                await raw.greet(purpose=Purpose.BULK)
-                for number in range(requests):
-                    raw.request(number, ForwardProposeRequest(command=b"x"))
-                await until(lambda: len(living.requests) == 10)
-                await asyncio.sleep(0.05)
-                assert len(living.requests) == 10
-                gate.set()
-                frames = [await raw.frame() for _ in range(requests)]
-                assert {struct.unpack_from(">i", frame)[0] for frame in frames} == set(range(requests))
-                assert all(codec(ForwardProposeResponse, 0).decode(frame, 5)[0].index == 1 for frame in frames)
-
-    run(story())
+        living.answer = slow
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet(purpose=Purpose.BULK)
+            for number in range(requests):
+                raw.request(number, ForwardProposeRequest(command=b"x"))
+            await until(lambda: len(living.requests) == 10)
+            await asyncio.sleep(0.05)
+            assert len(living.requests) == 10
+            gate.set()
+            frames = [await raw.frame() for _ in range(requests)]
+            assert {struct.unpack_from(">i", frame)[0] for frame in frames} == set(range(requests))
+            assert all(codec(ForwardProposeResponse, 0).decode(frame, 5)[0].index == 1 for frame in frames)
 
 
-def test_a_node_that_does_not_read_its_responses_gets_backpressure() -> None:
-    async def story() -> None:
-        async with node() as living:
-            living.answer = lambda request, peer: ReadSegmentResponse(records=bytes(30_000))
-            async with RawDialer.to(living.address) as raw:
-                await raw.greet(purpose=Purpose.BULK)
-                wanted = ReadSegmentRequest(topic_id=bytes(16), partition=0, segment_id=1, offset=0, max_bytes=30_000)
-                for number in range(5_000):
-                    raw.request(number, wanted)
-                (connection,) = living.transport._acceptor.connections
-                await until(lambda: connection._is_write_paused)
-                await asyncio.sleep(0.1)
-                assert len(living.requests) < 1_000
-                assert connection.unsent_bytes < 300 * 30_000
-
-    run(story())
+async def test_a_node_that_does_not_read_its_responses_gets_backpressure() -> None:
+    async with node() as living:
+        living.answer = lambda request, peer: ReadSegmentResponse(records=bytes(30_000))
+        async with RawDialer.to(living.address) as raw:
+            await raw.greet(purpose=Purpose.BULK)
+            wanted = ReadSegmentRequest(topic_id=bytes(16), partition=0, segment_id=1, offset=0, max_bytes=30_000)
+            for number in range(5_000):
+                raw.request(number, wanted)
+            (connection,) = living.transport._acceptor.connections
+            await until(lambda: connection._is_write_paused)
+            await asyncio.sleep(0.1)
+            assert len(living.requests) < 1_000
+            assert connection.unsent_bytes < 300 * 30_000
 
 
-def test_a_silent_peer_is_disconnected() -> None:
-    async def story() -> None:
-        times = TransportTimes(**(QUICK_VALUES | {"accepted_idle_ms": 150}))
-        async with node(times=times) as living, RawDialer.to(living.address) as raw:
-            await raw.greet()
-            assert await raw.is_closed()
-            assert living.transport.counters.connections_refused == {"silent": 1}
-
-    run(story())
+async def test_a_silent_peer_is_disconnected() -> None:
+    times = TransportTimes(**(QUICK_VALUES | {"accepted_idle_ms": 150}))
+    async with node(times=times) as living, RawDialer.to(living.address) as raw:
+        await raw.greet()
+        assert await raw.is_closed()
+        assert living.transport.counters.connections_refused == {"silent": 1}
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> None:
+async def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> None:
     random = Random(20)
 
     async def session(raw: RawDialer) -> None:
@@ -463,7 +409,7 @@ def test_corrupted_traffic_never_takes_a_node_down(secret: str | None) -> None:
             await until(lambda: len(living.transport._acceptor.connections) <= 3)
             await other.stop()
 
-    run(story())
+    await story()
 
 
 def damaged(random: Random, data: bytes) -> bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
 from typing import Any
 
 import pytest
@@ -34,10 +33,6 @@ PATIENCE_MS = 10_000
 MESSAGES = 500
 
 
-def run(story: Coroutine[Any, Any, None]) -> None:
-    asyncio.run(story)
-
-
 def indexes(node: Node, sender: int) -> list[int]:
     """The numbers of the messages that came from that node."""
     return [message.index for node_id, message in node.messages if node_id == sender]  # type: ignore[union-attr]
@@ -45,73 +40,61 @@ def indexes(node: Node, sender: int) -> list[int]:
 
 @pytest.mark.parametrize("secret", [None, SECRET])
 @pytest.mark.parametrize("count", [2, 3])
-def test_messages_arrive_intact_and_in_order_between_all_nodes(count: int, secret: str | None) -> None:
-    async def story() -> None:
-        nodes = await cluster(count, secret=secret)
-        pairs = [(one, other) for one in nodes for other in nodes if one is not other]
-        for number in range(MESSAGES):
-            for one, other in pairs:
-                assert one.transport.send(other.id, answer(one.id, other.id, number))
-        await until(lambda: all(len(node.messages) == MESSAGES * (count - 1) for node in nodes))
-        assert all(indexes(other, one.id) == list(range(MESSAGES)) for one, other in pairs)
-        assert all(message.to == node.id for node in nodes for _, message in node.messages)
-        await stop_all(nodes)
-
-    run(story())
+async def test_messages_arrive_intact_and_in_order_between_all_nodes(count: int, secret: str | None) -> None:
+    nodes = await cluster(count, secret=secret)
+    pairs = [(one, other) for one in nodes for other in nodes if one is not other]
+    for number in range(MESSAGES):
+        for one, other in pairs:
+            assert one.transport.send(other.id, answer(one.id, other.id, number))
+    await until(lambda: all(len(node.messages) == MESSAGES * (count - 1) for node in nodes))
+    assert all(indexes(other, one.id) == list(range(MESSAGES)) for one, other in pairs)
+    assert all(message.to == node.id for node in nodes for _, message in node.messages)
+    await stop_all(nodes)
 
 
-def test_messages_sent_in_one_turn_share_frames() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        before = one.transport.counters.bytes_sent
-        for number in range(100):
-            one.transport.send(2, answer(1, 2, number))
-        await until(lambda: len(other.messages) == 100)
-        # each message is about 80 bytes; a separate frame would add 20, and need its own response
-        assert one.transport.counters.bytes_sent - before < 100 * 90
-        assert one.transport.counters.raft_messages_sent == other.transport.counters.raft_messages_received == 100
-        await stop_all(list(nodes))
-
-    run(story())
+async def test_messages_sent_in_one_turn_share_frames() -> None:
+    nodes = one, other = await cluster(2)
+    before = one.transport.counters.bytes_sent
+    for number in range(100):
+        one.transport.send(2, answer(1, 2, number))
+    await until(lambda: len(other.messages) == 100)
+    # each message is about 80 bytes; a separate frame would add 20, and need its own response
+    assert one.transport.counters.bytes_sent - before < 100 * 90
+    assert one.transport.counters.raft_messages_sent == other.transport.counters.raft_messages_received == 100
+    await stop_all(list(nodes))
 
 
-def test_the_largest_commands_and_snapshot_pieces_arrive() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        entries = (Entry(1, 1, bytes(MAX_COMMAND_BYTES)),)
-        append = AppendRequest(sender=1, to=2, term=1, prev_index=0, prev_term=0, commit=0, round=0, entries=entries)
-        sent = [append, piece(1, 2, 8 << 20), append]
-        for message in sent:
-            assert one.transport.send(2, message)
-        await until(lambda: len(other.messages) == 3)
-        assert all((1, message) in other.messages for message in sent)
-        await stop_all(list(nodes))
-
-    run(story())
+async def test_the_largest_commands_and_snapshot_pieces_arrive() -> None:
+    nodes = one, other = await cluster(2)
+    entries = (Entry(1, 1, bytes(MAX_COMMAND_BYTES)),)
+    append = AppendRequest(sender=1, to=2, term=1, prev_index=0, prev_term=0, commit=0, round=0, entries=entries)
+    sent = [append, piece(1, 2, 8 << 20), append]
+    for message in sent:
+        assert one.transport.send(2, message)
+    await until(lambda: len(other.messages) == 3)
+    assert all((1, message) in other.messages for message in sent)
+    await stop_all(list(nodes))
 
 
-def test_a_request_gets_its_answer_even_if_a_later_one_is_faster() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        gate = asyncio.Event()
+async def test_a_request_gets_its_answer_even_if_a_later_one_is_faster() -> None:
+    nodes = one, other = await cluster(2)
+    gate = asyncio.Event()
 
-        async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
-            if len(request.command) == 1:
-                await gate.wait()
-            return ForwardProposeResponse(index=len(request.command))
+    async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
+        if len(request.command) == 1:
+            await gate.wait()
+        return ForwardProposeResponse(index=len(request.command))
 
-        other.answer = slow
-        first = asyncio.create_task(one.transport.request(2, ForwardProposeRequest(command=b"1"), PATIENCE_MS))
-        await until(lambda: len(other.requests) == 1)
-        second = await one.transport.request(2, ForwardProposeRequest(command=b"22"), PATIENCE_MS)
-        assert second.index == 2
-        gate.set()
-        assert (await first).index == 1
-        request, peer = other.requests[0]
-        assert (request.command, peer.node_id, peer.purpose) == (b"1", 1, Purpose.CONTROL)
-        await stop_all(list(nodes))
-
-    run(story())
+    other.answer = slow
+    first = asyncio.create_task(one.transport.request(2, ForwardProposeRequest(command=b"1"), PATIENCE_MS))
+    await until(lambda: len(other.requests) == 1)
+    second = await one.transport.request(2, ForwardProposeRequest(command=b"22"), PATIENCE_MS)
+    assert second.index == 2
+    gate.set()
+    assert (await first).index == 1
+    request, peer = other.requests[0]
+    assert (request.command, peer.node_id, peer.purpose) == (b"1", 1, Purpose.CONTROL)
+    await stop_all(list(nodes))
 
 
 class NoController(KafkaError):
@@ -120,167 +103,140 @@ class NoController(KafkaError):
     code = ErrorCode.NOT_CONTROLLER
 
 
-def test_handler_errors_become_error_codes_and_keep_the_connection_open(caplog: pytest.LogCaptureFixture) -> None:
+async def test_handler_errors_become_error_codes_and_keep_the_connection_open(caplog: pytest.LogCaptureFixture) -> None:
     def fail(error: Exception) -> Any:
         raise error
 
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        other.answer = lambda request, peer: fail(NoController("ask node 3"))
-        refused = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
-        assert (refused.error_code, refused.error_message) == (ErrorCode.NOT_CONTROLLER, "ask node 3")
-        other.answer = lambda request, peer: fail(ZeroDivisionError("a defect"))
-        failed = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
-        assert failed.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
-        other.answer = lambda request, peer: "no response at all"
-        nonsense = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
-        assert nonsense.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
-        other.answer = lambda request, peer: fail(NoController("x" * 40_000))
-        assert len((await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).error_message) == 1000
-        assert "a NodeHeartbeat request of node 1 failed" in caplog.text
-        assert one.transport.counters.connections_made == 3
-        await stop_all(list(nodes))
-
-    run(story())
+    nodes = one, other = await cluster(2)
+    other.answer = lambda request, peer: fail(NoController("ask node 3"))
+    refused = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    assert (refused.error_code, refused.error_message) == (ErrorCode.NOT_CONTROLLER, "ask node 3")
+    other.answer = lambda request, peer: fail(ZeroDivisionError("a defect"))
+    failed = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    assert failed.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+    other.answer = lambda request, peer: "no response at all"
+    nonsense = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    assert nonsense.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+    other.answer = lambda request, peer: fail(NoController("x" * 40_000))
+    assert len((await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).error_message) == 1000
+    assert "a NodeHeartbeat request of node 1 failed" in caplog.text
+    assert one.transport.counters.connections_made == 3
+    await stop_all(list(nodes))
 
 
-def test_an_exception_in_the_receiver_only_drops_one_connection(caplog: pytest.LogCaptureFixture) -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        taken = other.received
-        other.received = lambda node_id, message: 1 // 0  # type: ignore[method-assign]
-        one.transport.send(2, answer(1, 2, 0))
-        await until(lambda: ("down", 2) in one.events)
-        other.received = taken  # type: ignore[method-assign]
-        await until(lambda: are_linked(*nodes))
-        one.transport.send(2, answer(1, 2, 1))
-        await until(lambda: indexes(other, 1) == [1])
-        assert "failed to handle a frame" in caplog.text
-        await stop_all(list(nodes))
-
-    run(story())
+async def test_an_exception_in_the_receiver_only_drops_one_connection(caplog: pytest.LogCaptureFixture) -> None:
+    nodes = one, other = await cluster(2)
+    taken = other.received
+    other.received = lambda node_id, message: 1 // 0  # type: ignore[method-assign]
+    one.transport.send(2, answer(1, 2, 0))
+    await until(lambda: ("down", 2) in one.events)
+    other.received = taken  # type: ignore[method-assign]
+    await until(lambda: are_linked(*nodes))
+    one.transport.send(2, answer(1, 2, 1))
+    await until(lambda: indexes(other, 1) == [1])
+    assert "failed to handle a frame" in caplog.text
+    await stop_all(list(nodes))
 
 
-def test_a_slow_request_times_out_without_closing_the_connection() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        gate = asyncio.Event()
+async def test_a_slow_request_times_out_without_closing_the_connection() -> None:
+    nodes = one, other = await cluster(2)
+    gate = asyncio.Event()
 
-        async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
-            await gate.wait()
-            return ForwardProposeResponse(index=9)
+    async def slow(request: Any, peer: Any) -> ForwardProposeResponse:
+        await gate.wait()
+        return ForwardProposeResponse(index=9)
 
-        other.answer = slow
-        with pytest.raises(AnswerTimedOut):
-            await one.transport.request(2, ForwardProposeRequest(command=b"1"), 20)
-        longer_than_silence = asyncio.create_task(
-            one.transport.request(2, ForwardProposeRequest(command=b"2"), PATIENCE_MS)
-        )
-        await asyncio.sleep(3 * QUICK.control_silence_ms / 1000)
-        gate.set()
-        assert (await longer_than_silence).index == 9
-        assert one.events == [("up", 2)]
-        await stop_all(list(nodes))
-
-    run(story())
+    other.answer = slow
+    with pytest.raises(AnswerTimedOut):
+        await one.transport.request(2, ForwardProposeRequest(command=b"1"), 20)
+    longer_than_silence = asyncio.create_task(
+        one.transport.request(2, ForwardProposeRequest(command=b"2"), PATIENCE_MS)
+    )
+    await asyncio.sleep(3 * QUICK.control_silence_ms / 1000)
+    gate.set()
+    assert (await longer_than_silence).index == 9
+    assert one.events == [("up", 2)]
+    await stop_all(list(nodes))
 
 
-def test_an_impossible_send_fails_immediately() -> None:
-    async def story() -> None:
-        one = await Node(1, limits=TransportLimits(control_frame_bytes=1000)).start()
-        assert not one.transport.send(2, answer(1, 2, 0))
-        with pytest.raises(PeerUnreachable):
-            await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
-        assert one.transport.counters.raft_messages_dropped == {"not_connected": 1}
-        other = await Node(2).start()
-        acquaint(one, other)
-        await until(lambda: are_linked(one, other))
-        with pytest.raises(RequestTooLarge):
-            await one.transport.request(2, ForwardProposeRequest(command=bytes(1000)), PATIENCE_MS)
-        await stop_all([one, other])
-
-    run(story())
+async def test_an_impossible_send_fails_immediately() -> None:
+    one = await Node(1, limits=TransportLimits(control_frame_bytes=1000)).start()
+    assert not one.transport.send(2, answer(1, 2, 0))
+    with pytest.raises(PeerUnreachable):
+        await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    assert one.transport.counters.raft_messages_dropped == {"not_connected": 1}
+    other = await Node(2).start()
+    acquaint(one, other)
+    await until(lambda: are_linked(one, other))
+    with pytest.raises(RequestTooLarge):
+        await one.transport.request(2, ForwardProposeRequest(command=bytes(1000)), PATIENCE_MS)
+    await stop_all([one, other])
 
 
-def test_a_message_larger_than_a_frame_is_dropped_and_counted() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2, limits=TransportLimits(bulk_frame_bytes=1000))
-        one.transport.send(2, piece(1, 2, 1000))
-        one.transport.send(2, piece(1, 2, 500))
-        await until(lambda: len(other.messages) == 1)
-        assert one.transport.counters.raft_messages_dropped == {"too_large": 1}
-        await stop_all(list(nodes))
-
-    run(story())
+async def test_a_message_larger_than_a_frame_is_dropped_and_counted() -> None:
+    nodes = one, other = await cluster(2, limits=TransportLimits(bulk_frame_bytes=1000))
+    one.transport.send(2, piece(1, 2, 1000))
+    one.transport.send(2, piece(1, 2, 500))
+    await until(lambda: len(other.messages) == 1)
+    assert one.transport.counters.raft_messages_dropped == {"too_large": 1}
+    await stop_all(list(nodes))
 
 
-def test_fifty_starts_and_stops_leave_nothing_behind() -> None:
-    async def story() -> None:
-        await stop_all(await cluster(2))
-        before = Belongings.now()
-        for number in range(50):
-            nodes = one, other = [await Node(node_id, times=QUICK).start() for node_id in (1, 2)]
-            acquaint(*nodes)
-            if number % 2:
-                await until(lambda: are_linked(one, other))  # noqa: B023
-                one.transport.send(2, answer(1, 2, number))
-            await stop_all(nodes)
-            assert Belongings.now() == before
-
-    run(story())
+async def test_fifty_starts_and_stops_leave_nothing_behind() -> None:
+    await stop_all(await cluster(2))
+    before = Belongings.now()
+    for number in range(50):
+        nodes = one, other = [await Node(node_id, times=QUICK).start() for node_id in (1, 2)]
+        acquaint(*nodes)
+        if number % 2:
+            await until(lambda: are_linked(one, other))  # noqa: B023
+            one.transport.send(2, answer(1, 2, number))
+        await stop_all(nodes)
+        assert Belongings.now() == before
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) -> None:
-    async def story() -> None:
-        member = await Node(2).start()
-        member.answer = lambda request, peer: asyncio.sleep(60)
-        before = Belongings.now()
-        one = await Node(1).start()
-        one.meet({2: member.address})
-        asking = asyncio.create_task(one.transport.ask(member.address, JOIN, PATIENCE_MS))
-        for _ in range(turns):
-            await asyncio.sleep(0)
-        await one.stop()
-        began_s = asyncio.get_running_loop().time()
-        with pytest.raises(TransportError):
-            await asking
-        assert asyncio.get_running_loop().time() - began_s < QUICK.handshake_ms / 2000
-        await until(lambda: not member.transport._acceptor.connections)
-        assert Belongings.now() == before
-        await member.stop()
-
-    run(story())
+async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) -> None:
+    member = await Node(2).start()
+    member.answer = lambda request, peer: asyncio.sleep(60)
+    before = Belongings.now()
+    one = await Node(1).start()
+    one.meet({2: member.address})
+    asking = asyncio.create_task(one.transport.ask(member.address, JOIN, PATIENCE_MS))
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    await one.stop()
+    began_s = asyncio.get_running_loop().time()
+    with pytest.raises(TransportError):
+        await asking
+    assert asyncio.get_running_loop().time() - began_s < QUICK.handshake_ms / 2000
+    await until(lambda: not member.transport._acceptor.connections)
+    assert Belongings.now() == before
+    await member.stop()
 
 
-def test_a_stopped_transport_does_not_dial() -> None:
-    async def story() -> None:
-        nodes = one, other = await cluster(2)
-        await one.stop()
-        before = Belongings.now()
-        one.meet({2: other.address})
-        assert Belongings.now() == before
-        with pytest.raises(PeerUnreachable):
-            await one.transport.ask(other.address, JOIN, PATIENCE_MS)
-        await stop_all(list(nodes))
-
-    run(story())
+async def test_a_stopped_transport_does_not_dial() -> None:
+    nodes = one, other = await cluster(2)
+    await one.stop()
+    before = Belongings.now()
+    one.meet({2: other.address})
+    assert Belongings.now() == before
+    with pytest.raises(PeerUnreachable):
+        await one.transport.ask(other.address, JOIN, PATIENCE_MS)
+    await stop_all(list(nodes))
 
 
-def test_a_transport_that_never_started_can_be_stopped() -> None:
-    run(Node(1).stop())
+async def test_a_transport_that_never_started_can_be_stopped() -> None:
+    await Node(1).stop()
 
 
-def test_an_address_in_use_is_an_error_that_leaves_nothing_behind() -> None:
-    async def story() -> None:
-        one = await Node(1).start()
-        before = Belongings.now()
-        other = Node(2)
-        other.transport = other._make(one.address)
-        with pytest.raises(OSError, match="in use"):
-            await other.start()
-        await other.stop()
-        assert Belongings.now() == before
-        await one.stop()
-
-    run(story())
+async def test_an_address_in_use_is_an_error_that_leaves_nothing_behind() -> None:
+    one = await Node(1).start()
+    before = Belongings.now()
+    other = Node(2)
+    other.transport = other._make(one.address)
+    with pytest.raises(OSError, match="in use"):
+        await other.start()
+    await other.stop()
+    assert Belongings.now() == before
+    await one.stop()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.segment_stores import a_partition, a_store, append, append_durably, batch, in_loop, read_all, values
+from support.segment_stores import a_partition, a_store, append, append_durably, batch, read_all, values
 
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.scan import DamagedLog
@@ -78,7 +78,6 @@ def test_the_search_gives_up_after_too_many_fake_batches(monkeypatch: pytest.Mon
     assert stretches(bytes(wrong)) == [Stretch(starts[1], len(log))], "all of it is kept elsewhere"
 
 
-@in_loop
 async def test_intact_batches_after_a_damaged_one_survive_a_kill(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -112,7 +111,6 @@ async def test_intact_batches_after_a_damaged_one_survive_a_kill(
     assert f"after offset 1 (a batch doesn't match its checksum): {ends[2] - ends[1]} bytes can't be read" in line
 
 
-@in_loop
 async def test_recovery_from_damage_requires_a_new_epoch(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -132,7 +130,6 @@ async def test_recovery_from_damage_requires_a_new_epoch(tmp_path: Path) -> None
     await store.stop()
 
 
-@in_loop
 async def test_data_after_a_hole_left_by_a_power_loss_is_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

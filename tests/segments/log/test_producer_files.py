@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 import pytest
-from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, in_loop, roll
+from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, roll
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
@@ -48,7 +48,6 @@ async def a_chain_of_three(folder: Path) -> tuple[SegmentStore, Partition, Image
 
 
 @pytest.mark.parametrize("lost", [[4], [4, 3], [4, 3, 2]])
-@in_loop
 async def test_a_lost_file_is_rebuilt_from_earlier_segments(tmp_path: Path, lost: list[int]) -> None:
     store, partition, image, states = await a_chain_of_three(tmp_path)
     folder, files = partition.log.folder, partition.shared.files
@@ -62,7 +61,6 @@ async def test_a_lost_file_is_rebuilt_from_earlier_segments(tmp_path: Path, lost
 
 
 @pytest.mark.parametrize("damage", ["removed", "zeros"])
-@in_loop
 async def test_an_unreadable_segment_is_skipped_with_a_logged_error(
     tmp_path: Path, damage: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -16,7 +16,6 @@ from support.segment_stores import (
     a_store,
     append,
     append_durably,
-    in_loop,
     read_all,
     read_batches,
     roll,
@@ -130,7 +129,6 @@ def damage(path: Path, least: int, data: st.DataObject) -> None:
 def test_damage_beyond_the_durable_data_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, durable: int, behind: int, data: st.DataObject
 ) -> None:
-    @in_loop
     async def check() -> None:
         crashed = Crashed(tmp_path_factory.mktemp("crashed"), durable, behind)
         await crashed.crash()
@@ -150,7 +148,6 @@ def test_damage_beyond_the_durable_data_loses_nothing(
 def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
     tmp_path_factory: pytest.TempPathFactory, entries: int, data: st.DataObject
 ) -> None:
-    @in_loop
     async def check() -> None:
         folder = tmp_path_factory.mktemp("clean")
         crashed = Crashed(folder, entries, 0)
@@ -164,7 +161,6 @@ def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
     check()
 
 
-@in_loop
 async def test_a_log_cut_at_any_byte_recovers_to_whole_batches(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
@@ -188,7 +184,6 @@ async def test_a_log_cut_at_any_byte_recovers_to_whole_batches(tmp_path: Path) -
         await store.stop()
 
 
-@in_loop
 async def test_recovery_logs_a_one_line_summary(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     crashed = Crashed(tmp_path, 5, 0)
     await crashed.crash()
@@ -205,7 +200,6 @@ async def test_recovery_logs_a_one_line_summary(tmp_path: Path, caplog: pytest.L
     await store.stop()
 
 
-@in_loop
 async def test_recovery_only_scans_from_the_last_checkpoint(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
@@ -227,7 +221,6 @@ async def test_recovery_only_scans_from_the_last_checkpoint(tmp_path: Path) -> N
     await store.stop()
 
 
-@in_loop
 async def test_a_log_that_lost_synced_data_is_rescanned_and_reuses_no_offset(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -259,7 +252,6 @@ async def test_a_log_that_lost_synced_data_is_rescanned_and_reuses_no_offset(
 
 
 @pytest.mark.parametrize("durability", [Durability.INTERVAL, Durability.NEVER])
-@in_loop
 async def test_an_unclean_start_without_a_sync_per_batch_requires_a_new_epoch(
     tmp_path: Path, durability: Durability
 ) -> None:
@@ -284,7 +276,6 @@ async def test_an_unclean_start_without_a_sync_per_batch_requires_a_new_epoch(
     await store.stop()
 
 
-@in_loop
 async def test_with_a_sync_per_batch_an_unclean_start_keeps_the_epoch(tmp_path: Path) -> None:
     crashed = Crashed(tmp_path, 3, 0)
     await crashed.crash()
@@ -296,7 +287,6 @@ async def test_with_a_sync_per_batch_an_unclean_start_keeps_the_epoch(tmp_path: 
     await store.stop()
 
 
-@in_loop
 async def test_deleted_offsets_are_not_reused(tmp_path: Path) -> None:
     """With fsync=interval, the log may end before its recorded start after a crash."""
     config = LogConfig(durability=Durability.INTERVAL)
@@ -327,7 +317,6 @@ async def test_deleted_offsets_are_not_reused(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_files_of_segments_outside_the_chain_are_removed_or_set_aside(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -351,7 +340,6 @@ async def test_files_of_segments_outside_the_chain_are_removed_or_set_aside(
 
 
 @pytest.mark.parametrize("what", ["the partition's folder", "the log"])
-@in_loop
 async def test_a_log_missing_after_a_clean_stop_keeps_its_end_offset_and_can_be_restored(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, what: str
 ) -> None:
@@ -381,7 +369,6 @@ async def test_a_log_missing_after_a_clean_stop_keeps_its_end_offset_and_can_be_
     await store.stop()
 
 
-@in_loop
 async def test_a_log_missing_after_a_crash_is_reported(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     crashed = Crashed(tmp_path, 200, 0)
     await crashed.crash()
@@ -393,7 +380,6 @@ async def test_a_log_missing_after_a_crash_is_reported(tmp_path: Path, caplog: p
 
 
 @pytest.mark.parametrize("rollovers", [0, 1])
-@in_loop
 async def test_a_small_log_missing_after_a_crash_is_reported_too(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, rollovers: int
 ) -> None:

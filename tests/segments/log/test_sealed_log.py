@@ -15,7 +15,6 @@ from support.segment_stores import (
     a_partition,
     a_store,
     append,
-    in_loop,
     read_all,
     read_batches,
     roll,
@@ -52,7 +51,6 @@ async def a_chain(folder: Path) -> tuple[Image, list[Path]]:
     return image, paths
 
 
-@in_loop
 async def test_bytes_past_the_sealed_size_are_ignored(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     with paths[1].open("ab") as file:
@@ -63,7 +61,6 @@ async def test_bytes_past_the_sealed_size_are_ignored(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", ["all", "a file", "some bytes", "all but some bytes"])
-@in_loop
 async def test_reads_skip_missing_data(tmp_path: Path, lost: str, caplog: pytest.LogCaptureFixture) -> None:
     image, paths = await a_chain(tmp_path)
     size = image.sealed[1].size_bytes
@@ -81,7 +78,6 @@ async def test_reads_skip_missing_data(tmp_path: Path, lost: str, caplog: pytest
     await store.stop()
 
 
-@in_loop
 async def test_reads_skip_a_batch_whose_length_was_damaged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     image, paths = await a_chain(tmp_path)
     data = bytearray(paths[1].read_bytes())
@@ -97,7 +93,6 @@ async def test_reads_skip_a_batch_whose_length_was_damaged(tmp_path: Path, caplo
     await store.stop()
 
 
-@in_loop
 async def test_reads_skip_from_a_missing_sealed_segment_to_the_open_one(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     paths[2].unlink()
@@ -111,7 +106,6 @@ async def test_reads_skip_from_a_missing_sealed_segment_to_the_open_one(tmp_path
 
 @pytest.mark.parametrize("suffix", ["index", "times"])
 @pytest.mark.parametrize("damage", ["removed", "cut", "scrambled"])
-@in_loop
 async def test_a_lost_index_is_rebuilt(tmp_path: Path, suffix: str, damage: str) -> None:
     image, paths = await a_chain(tmp_path)
     path = paths[1].with_suffix(f".{suffix}")
@@ -129,7 +123,6 @@ async def test_a_lost_index_is_rebuilt(tmp_path: Path, suffix: str, damage: str)
     await store.stop()
 
 
-@in_loop
 async def test_a_large_index_is_rebuilt_in_the_background(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     image, paths = await a_chain(tmp_path)
     paths[1].with_suffix(".index").unlink()
@@ -145,7 +138,6 @@ async def test_a_large_index_is_rebuilt_in_the_background(tmp_path: Path, monkey
     await store.stop()
 
 
-@in_loop
 async def test_unused_indexes_are_evicted_from_memory(tmp_path: Path) -> None:
     image, _ = await a_chain(tmp_path)
     store = a_store(tmp_path)
@@ -159,7 +151,6 @@ async def test_unused_indexes_are_evicted_from_memory(tmp_path: Path) -> None:
     await store.stop()
 
 
-@in_loop
 async def test_with_fsync_never_sealed_logs_are_verified_after_an_unclean_stop(tmp_path: Path) -> None:
     image, paths = await a_chain(tmp_path)
     (tmp_path / "segments.clean").unlink()
