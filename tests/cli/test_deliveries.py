@@ -10,13 +10,12 @@ import sys
 from collections.abc import Iterator
 
 import pytest
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.cli.deliveries import MAX_LISTED_RANGES, Ranges
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
-
-PATIENCE_S = 60
 
 
 @contextlib.contextmanager
@@ -32,7 +31,7 @@ def producing(broker: Broker, topic: str, *words: str) -> Iterator[subprocess.Po
 
 def write_and_wait(process: subprocess.Popen, broker: Broker, topic: str, lines: bytes) -> None:
     process.stdin.write(lines)
-    broker.wait_for(lambda: len(broker.records(topic)) == lines.count(b"\n"), timeout=PATIENCE_S)
+    broker.wait_for(lambda: len(broker.records(topic)) == lines.count(b"\n"), timeout=PROCESS_PATIENCE_S)
 
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGTERM], ids=lambda each: each.name)
@@ -41,7 +40,7 @@ def test_a_signal_is_answered_with_what_was_sent(broker: Broker, stop: signal.Si
     with producing(broker, stop.name) as process:
         write_and_wait(process, broker, stop.name, b"one\ntwo\nhalf a li")
         process.send_signal(stop)
-        assert process.wait(PATIENCE_S) == 128 + stop
+        assert process.wait(PROCESS_PATIENCE_S) == 128 + stop
         told = process.stderr.read().decode()
     assert told == f"walrusmq produce: interrupted. Sent 2 records to {stop.name}. Not sent: everything after line 2.\n"
     assert len(broker.records(stop.name)) == 2
@@ -52,7 +51,7 @@ def test_the_count_is_exact_when_a_signal_hits_a_flood(broker: Broker) -> None:
     with producing(broker, "flood") as process:
         process.stdin.write((b"x" * 99 + b"\n") * 5000)
         process.terminate()
-        assert process.wait(PATIENCE_S) == 143
+        assert process.wait(PROCESS_PATIENCE_S) == 143
         (told,) = re.findall(r"everything after line (\d+)", process.stderr.read().decode())
     assert len(broker.records("flood")) == int(told)
 
@@ -61,7 +60,7 @@ def test_a_failed_record_is_told_once_with_its_line_while_the_input_is_still_ope
     broker.create_topic("small", max_message_bytes=1000)
     with producing(broker, "small", "--compression", "none") as process:
         process.stdin.write(b"one\n" + b"x" * 2000 + b"\nthree\n")
-        assert process.wait(PATIENCE_S) == 1
+        assert process.wait(PROCESS_PATIENCE_S) == 1
         (told,) = process.stderr.read().decode().splitlines()
     assert told.endswith("Sent 2 records to small. Not sent: line 2, and everything after line 3.")
     assert [record.value for record in broker.records("small")] == [b"one", b"three"]
@@ -71,7 +70,7 @@ def test_a_bad_line_that_comes_late_ends_the_command_after_the_lines_before_it(b
     broker.create_topic("late")
     with producing(broker, "late", "-K", ":") as process:
         write_and_wait(process, broker, "late", b"a:1\n")
-        _, told = process.communicate(b"b:2\noops\nc:3\n", timeout=PATIENCE_S)
+        _, told = process.communicate(b"b:2\noops\nc:3\n", timeout=PROCESS_PATIENCE_S)
     assert process.returncode == 1
     assert told.endswith(b"line 3 has no ':' after a key. Sent 2 records to late. Not sent: everything after line 2.\n")
     assert len(broker.records("late")) == 2
@@ -81,7 +80,7 @@ def test_a_new_topic_grows_with_a_dump_that_arrives_slowly(broker: Broker) -> No
     with producing(broker, "growing", "--json") as process:
         process.stdin.write(b'{"value": "a", "partition": 0}\n')
         assert b"created topic growing" in process.stderr.readline()
-        process.communicate(b'{"value": "b", "partition": 2}\n', timeout=PATIENCE_S)
+        process.communicate(b'{"value": "b", "partition": 2}\n', timeout=PROCESS_PATIENCE_S)
     assert process.returncode == 0
     assert {record.value: record.partition for record in broker.records("growing")} == {b"a": 0, b"b": 2}
 

@@ -20,11 +20,11 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support import waiting
 from support.broker_process import free_port
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.dev_addresses import FIRST_PORT, DevAddresses, choose_ports
 
-PATIENCE_S = 60.0
 DEV = [sys.executable, "-m", "walrusmq", "dev"]
 
 
@@ -35,7 +35,7 @@ def dev(folder: Path, *words: str) -> Iterator[tuple[subprocess.Popen[str], list
     command = [*DEV, "--data-dir", str(folder / "cluster"), "--ready-file", str(ready_file), *words]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
-        until = time.monotonic() + PATIENCE_S
+        until = time.monotonic() + PROCESS_PATIENCE_S
         while not ready_file.exists():
             assert process.poll() is None, process.communicate()[0]
             assert time.monotonic() < until
@@ -44,12 +44,12 @@ def dev(folder: Path, *words: str) -> Iterator[tuple[subprocess.Popen[str], list
     finally:
         if process.poll() is None:
             process.send_signal(signal.SIGINT)
-        process.wait(PATIENCE_S)
+        process.wait(PROCESS_PATIENCE_S)
 
 
 def until_brokers(admin: AdminClient, node_ids: list[int]) -> None:
     """Wait until the metadata lists exactly these nodes."""
-    until = time.monotonic() + PATIENCE_S
+    until = time.monotonic() + PROCESS_PATIENCE_S
     while sorted(admin.list_topics(timeout=10).brokers) != node_ids:
         assert time.monotonic() < until
         time.sleep(0.1)
@@ -63,7 +63,7 @@ def test_three_nodes_serve_stop_cleanly_and_restart(tmp_path: Path) -> None:
         assert sorted(admin.list_topics(timeout=10).brokers) == [1, 2, 3]
         admin.create_topics([NewTopic("t", 3, 1)])["t"].result(20)
         process.send_signal(signal.SIGTERM)
-        said = process.communicate(timeout=PATIENCE_S)[0]
+        said = process.communicate(timeout=PROCESS_PATIENCE_S)[0]
         assert process.returncode == 0
         assert f"bootstrap.servers={','.join(each['listen'] for each in facts)}" in said
         assert max(len(line) for line in said.splitlines() if "127.0.0.1" in line) <= 80
@@ -78,7 +78,7 @@ def test_three_nodes_serve_stop_cleanly_and_restart(tmp_path: Path) -> None:
 def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1"):
         command = [*DEV, "--data-dir", str(tmp_path / "cluster")]
-        second = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+        second = subprocess.run(command, capture_output=True, text=True, timeout=PROCESS_PATIENCE_S, check=False)
     assert second.returncode == 1
     assert second.stderr == (
         f"walrusmq dev: the cluster in {tmp_path / 'cluster'} is already running; --data-dir starts another\n"
@@ -88,7 +88,7 @@ def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
 def test_the_command_fails_with_the_cause_when_its_only_node_dies(tmp_path: Path) -> None:
     with dev(tmp_path, "--nodes", "1") as (process, facts):
         subprocess.run(["kill", "-KILL", str(facts[0]["pid"])], check=True)
-        said = process.communicate(timeout=PATIENCE_S)[0]
+        said = process.communicate(timeout=PROCESS_PATIENCE_S)[0]
         assert process.returncode == 1
         assert "walrusmq dev: node 1 was killed by SIGKILL" in said
         assert "Traceback" not in said
@@ -103,12 +103,12 @@ def test_a_removed_node_is_replaced_at_a_later_start(tmp_path: Path, is_noticed:
             [sys.executable, "-m", "walrusmq", *words], capture_output=True, text=True, timeout=60, check=False
         )
         assert (done.returncode, done.stderr) == (0, "")
-        until = time.monotonic() + PATIENCE_S
+        until = time.monotonic() + PROCESS_PATIENCE_S
         while is_noticed and len(json.loads((tmp_path / "ready.json").read_text())) == 3:
             assert time.monotonic() < until
             time.sleep(0.02)
         process.send_signal(signal.SIGHUP)  # as when the terminal is closed
-        said = process.communicate(timeout=PATIENCE_S)[0]
+        said = process.communicate(timeout=PROCESS_PATIENCE_S)[0]
         assert process.returncode == 0
         assert not is_noticed or "node 3 was removed from the cluster; the others keep running\n" in said
     with dev(tmp_path) as (_, again):
@@ -135,12 +135,12 @@ def test_the_cluster_survives_a_killed_node_which_can_be_restarted(tmp_path: Pat
         try:
             until_brokers(admin, [1, 2, 3])
             process.send_signal(signal.SIGINT)
-            assert process.wait(PATIENCE_S) == 0
-            assert again.wait(PATIENCE_S) == 0, "it stops with the others"
+            assert process.wait(PROCESS_PATIENCE_S) == 0
+            assert again.wait(PROCESS_PATIENCE_S) == 0, "it stops with the others"
         finally:
             again.kill()
             again.wait()
-    late = subprocess.run(again.args, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    late = subprocess.run(again.args, capture_output=True, text=True, timeout=PROCESS_PATIENCE_S, check=False)
     assert (late.returncode, "isn't running: `walrusmq dev` starts all" in late.stderr) == (1, True)
 
 
@@ -170,7 +170,9 @@ def test_new_nodes_get_ports_a_hundred_apart_and_skip_those_in_use() -> None:
 
 @pytest.mark.parametrize("count", ["0", "10", "x"])
 def test_an_invalid_node_count_is_a_usage_error(count: str) -> None:
-    done = subprocess.run([*DEV, "--nodes", count], capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    done = subprocess.run(
+        [*DEV, "--nodes", count], capture_output=True, text=True, timeout=PROCESS_PATIENCE_S, check=False
+    )
     assert done.returncode == 2
     assert "invalid value for '--nodes'" in done.stderr
 

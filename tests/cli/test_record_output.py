@@ -12,13 +12,13 @@ from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Producer
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin, Consumer
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_S = 60
 RECORDS = 3000
 LINE_BYTES = 100
 """Together, several times what a pipe holds."""
@@ -33,7 +33,7 @@ def topics(broker: Broker) -> None:
         broker.create_topic(topic)
         for number in range(records):
             producer.produce(topic, str(number).ljust(LINE_BYTES - 1))
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def committed(broker: Broker, group: str) -> int:
 
 
 def wait_for_output(process: subprocess.Popen) -> None:
-    assert select.select([process.stdout], [], [], PATIENCE_S)[0]
+    assert select.select([process.stdout], [], [], PROCESS_PATIENCE_S)[0]
 
 
 @linux_only
@@ -74,7 +74,7 @@ def test_nothing_is_committed_if_nothing_gets_out(broker: Broker, group: str, wo
             wait_for_output(process)
         if fault != "full":
             process.stdout.close()
-        assert process.wait(PATIENCE_S) == (1 if fault == "full" else 141)
+        assert process.wait(PROCESS_PATIENCE_S) == (1 if fault == "full" else 141)
     assert committed(broker, group) == 0
 
 
@@ -84,7 +84,7 @@ def test_a_disk_that_fills_up_commits_the_whole_lines_on_it(broker: Broker, grou
         (tmp_path / "out").open("wb") as file,
         running(broker, "consume", "many", "-g", group, before=limit, stdout=file) as process,
     ):
-        assert process.wait(PATIENCE_S) == 1
+        assert process.wait(PROCESS_PATIENCE_S) == 1
     assert committed(broker, group) == (tmp_path / "out").read_bytes().count(b"\n") == 7
 
 
@@ -96,7 +96,7 @@ def test_records_that_head_drops_are_not_committed(broker: Broker, group: str, w
     with running(broker, "consume", *words, "-g", group, before=patient) as process:
         process.stdout.read(8192)
         process.stdout.close()
-        assert process.wait(PATIENCE_S) == 141
+        assert process.wait(PROCESS_PATIENCE_S) == 141
         assert b"--max" in process.stderr.read()
     assert committed(broker, group) == 0
 
@@ -107,7 +107,7 @@ def test_a_signal_stops_a_blocked_command_and_commits_exactly_its_lines(broker: 
     with running(broker, "consume", "many", "-g", group, before=quick) as process:
         wait_for_output(process)
         process.send_signal(stop)
-        assert process.wait(PATIENCE_S) == 128 + stop
+        assert process.wait(PROCESS_PATIENCE_S) == 128 + stop
         out = process.stdout.read()
     assert 0 < committed(broker, group) * LINE_BYTES == len(out) < RECORDS * LINE_BYTES
     assert not broker.groups[group].members
@@ -118,7 +118,7 @@ def test_commits_while_following_keep_behind_a_slow_reader(broker: Broker, group
     with running(broker, "consume", "many", "-g", group, "--follow", before=COMMIT_OFTEN) as process:
         for lines in (1, 2, 3):
             assert len(process.stdout.read(LINE_BYTES)) == LINE_BYTES
-            broker.wait_for(lambda lines=lines: committed(broker, group) >= lines, timeout=PATIENCE_S)
+            broker.wait_for(lambda lines=lines: committed(broker, group) >= lines, timeout=PROCESS_PATIENCE_S)
             assert committed(broker, group) == lines
 
 
@@ -130,7 +130,7 @@ def test_a_rebalance_hands_over_after_the_printed_records(broker: Broker, group:
         with Consumer(broker.bootstrap_servers, "few", group=group, assignors=["range"], enable_auto_commit=False):
             assert committed(broker, group) == 10
         process.terminate()
-        assert process.communicate(timeout=PATIENCE_S) == (b"", b"")
+        assert process.communicate(timeout=PROCESS_PATIENCE_S) == (b"", b"")
         assert process.returncode == 0
 
 
@@ -140,6 +140,6 @@ def test_a_topic_that_is_deleted_halfway_is_no_success(broker: Broker) -> None:
     with running(broker, "consume", "doomed") as process, Admin(broker.bootstrap_servers) as admin:
         wait_for_output(process)
         admin.delete_topic("doomed")
-        _, told = process.communicate(timeout=PATIENCE_S)
+        _, told = process.communicate(timeout=PROCESS_PATIENCE_S)
     assert process.returncode == 1
     assert b"doomed" in told

@@ -16,6 +16,7 @@ from pathlib import Path
 import click
 import pytest
 from confluent_kafka import Consumer
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
@@ -25,7 +26,6 @@ from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_S = 60
 
 Run = Callable[..., bytes]
 
@@ -170,7 +170,7 @@ def test_a_command_joins_a_group_of_other_clients(run: Run, broker: Broker) -> N
         {"bootstrap.servers": broker.bootstrap_servers, "group.id": "mixed", "auto.offset.reset": "earliest"}
     )
     other.subscribe(["mixed"])
-    assert other.poll(PATIENCE_S) is not None
+    assert other.poll(PROCESS_PATIENCE_S) is not None
     polling = threading.Event()
 
     def poll() -> None:
@@ -198,7 +198,7 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
         assert [process.stdout.readline() for _ in range(2)] == [b"one\n", b"two\n"]
         process.send_signal(signal.SIGINT)
         began = time.monotonic()
-        assert process.communicate(timeout=PATIENCE_S) == (b"", b"")
+        assert process.communicate(timeout=PROCESS_PATIENCE_S) == (b"", b"")
         assert process.returncode == 0
         assert time.monotonic() - began < 10
     finally:

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.broker_process import PATIENCE_S, BrokerProcess, installed_command
+from support.broker_process import BrokerProcess, installed_command
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq import __version__
 from walrusmq.cli.serve import MAX_STOP_S
@@ -63,7 +64,7 @@ def wait_for_line(process: subprocess.Popen[str], word: str) -> str:
 
 
 def end_of(process: subprocess.Popen[str]) -> tuple[int, str]:
-    _, errors = process.communicate(timeout=PATIENCE_S)
+    _, errors = process.communicate(timeout=PROCESS_PATIENCE_S)
     return process.returncode, errors
 
 
@@ -106,7 +107,7 @@ def test_it_listens_where_the_ready_file_says(broker: BrokerProcess) -> None:
     for address in (broker.bootstrap, broker.http):
         host, port = address.split(":")
         assert int(port) > 0
-        socket.create_connection((host, int(port)), PATIENCE_S).close()
+        socket.create_connection((host, int(port)), PROCESS_PATIENCE_S).close()
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
@@ -161,7 +162,7 @@ def test_the_node_stops_if_the_ready_file_cannot_be_written(tmp_path: Path) -> N
 
 def test_a_missing_folder_for_the_ready_file_is_reported_before_the_start(tmp_path: Path) -> None:
     process = stand_in("--ready-file", str(tmp_path / "none" / "ready.json"))
-    out, errors = process.communicate(timeout=PATIENCE_S)
+    out, errors = process.communicate(timeout=PROCESS_PATIENCE_S)
     assert (process.returncode, out) == (1, "")
     assert errors == (
         f"walrusmq serve: can't write the ready file {tmp_path}/none/ready.json (setting ready.file): "
@@ -251,5 +252,5 @@ def test_the_open_file_limit_is_raised() -> None:
     process = stand_in(start=show)
     soft_limit, hard_limit = wait_for_line(process, "limits").split()[1:]
     process.kill()
-    process.wait(PATIENCE_S)
+    process.wait(PROCESS_PATIENCE_S)
     assert soft_limit == hard_limit or int(soft_limit) >= 10_240

@@ -8,11 +8,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.waiting import eventually
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import FAILED, UNREAD
-
-PATIENCE_S = 60
 
 
 def run(*words: str, output: int) -> tuple[int, str]:
@@ -22,7 +20,7 @@ def run(*words: str, output: int) -> tuple[int, str]:
         stdout=output,
         stderr=subprocess.PIPE,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=PROCESS_PATIENCE_S,
         check=False,
     )
     return done.returncode, done.stderr
@@ -57,7 +55,7 @@ def test_a_node_runs_even_if_its_output_is_a_broken_pipe(tmp_path: Path) -> None
     try:
         eventually((tmp_path / "ready").exists)
         node.terminate()
-        _, errors = node.communicate(timeout=PATIENCE_S)
+        _, errors = node.communicate(timeout=PROCESS_PATIENCE_S)
     finally:
         node.kill()
     assert node.returncode == 0

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable
 
 import pytest
-from support.clusters import eventually
+from support.waiting import eventually
 
 from walrusmq import blocking, client
 from walrusmq.blocking import Admin, Consumer, Producer

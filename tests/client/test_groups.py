@@ -2,17 +2,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 
 import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
+from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
-
-PATIENCE_S = 50
 
 
 async def fill(bootstrap: str, topic: str, records: int, partitions: int) -> None:
@@ -21,12 +19,6 @@ async def fill(bootstrap: str, topic: str, records: int, partitions: int) -> Non
     async with Producer(bootstrap) as producer:
         for number in range(records):
             await producer.enqueue(topic, b"%d" % number, partition=number % partitions)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 def quick(bootstrap: str, topic: str, **how: object) -> Consumer:
@@ -211,7 +203,7 @@ async def test_a_group_can_be_shared_with_aiokafka(bootstrap: str, topic: str) -
         auto_offset_reset="earliest",
     )
     async with quick(bootstrap, topic, assignors=["range"]) as ours, others:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(PROCESS_PATIENCE_S):
             while len(others.assignment()) != 3 or len(ours.assignment()) != 3:
                 for records in (await others.getmany(timeout_ms=50)).values():
                     handled.update(record.value for record in records)

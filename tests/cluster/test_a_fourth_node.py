@@ -13,11 +13,11 @@ import pytest
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import NewTopic
 from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import delivered_offset
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 ENTRIES = 1000
-PATIENCE_S = 30.0
 RING_OF_3 = {1: 2, 2: 3, 3: 1}
 RING_OF_4 = {1: 2, 2: 3, 3: 4, 4: 1}
 
@@ -46,7 +46,7 @@ def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
         for _ in range(ENTRIES):
             producer.produce("logs", b"%d" % number, partition=0, on_delivery=stored)
             number += 1
-        assert producer.flush(PATIENCE_S) == 0
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
     return number
 
 
@@ -57,7 +57,7 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
     with cluster(tmp_path, 3) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
         topic = NewTopic("logs", 1, 1, config={"walrus.segment.entries": str(ENTRIES)})
-        admin.create_topics([topic])["logs"].result(PATIENCE_S)
+        admin.create_topics([topic])["logs"].result(PROCESS_PATIENCE_S)
         count = fill(nodes, 0, 4)
         three = state(nodes)["segment_leaders"]
         assert all(RING_OF_3[last] == following for last, following in pairwise(three.values()))

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import delivered_offset
 from support.steady_producer import MAX_UNACKNOWLEDGED, PERSISTENT
+from support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

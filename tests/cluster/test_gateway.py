@@ -14,12 +14,12 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from interop.compat.programs import CLIENTS, Verdict, Workshop, measured
 from interop.compat.table import PAGE, documented, measure_all, worse
 from support.broker_process import installed_command
-from support.clusters import GATEWAY_ONLY, ClusterOfProcesses, cluster, eventually
+from support.clusters import GATEWAY_ONLY, ClusterOfProcesses, cluster
 from support.steady_producer import PERSISTENT
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-PATIENCE_S = 60.0
 MAX_UNREAD = 200
 #: The initial leader of each topic's partition. Only the first topic rotates.
 TOPICS = {"rotating": 1, "on-2": 2, "on-3": 3}
@@ -67,7 +67,7 @@ class Traffic:
             self.send()
             return is_done
 
-        eventually(turn, PATIENCE_S)
+        eventually(turn)
 
     def close(self) -> None:
         self._consumer.close()
@@ -80,7 +80,9 @@ def test_nothing_is_lost_or_duplicated_and_other_partitions_keep_working_while_a
     admin = AdminClient({"bootstrap.servers": first.gateway})
     for name, node_id in TOPICS.items():
         config = {"walrus.segment.entries": "50"} if name == "rotating" else {"walrus.rotation": "off"}
-        admin.create_topics([NewTopic(name, 1, replica_assignment=[[node_id]], config=config)])[name].result(PATIENCE_S)
+        admin.create_topics([NewTopic(name, 1, replica_assignment=[[node_id]], config=config)])[name].result(
+            PROCESS_PATIENCE_S
+        )
     faults: list[tuple[Callable[[], object], Callable[[], object]]] = [
         (third.kill, third.start),
         (lambda: os.kill(third.pid, signal.SIGSTOP), lambda: os.kill(third.pid, signal.SIGCONT)),
@@ -92,7 +94,7 @@ def test_nothing_is_lost_or_duplicated_and_other_partitions_keep_working_while_a
             traffic.flow("on-2")
             recover()
             traffic.flow(*TOPICS)
-        eventually(lambda: traffic.has_read(traffic.sent), PATIENCE_S)
+        eventually(lambda: traffic.has_read(traffic.sent))
     assert first.metric("walrus_gateway_failures_total", to="3") > 0
     assert "the connection from" not in first.log_text()
 
@@ -114,5 +116,5 @@ def test_groups_and_admin_calls_work(nodes: ClusterOfProcesses, workshop: Worksh
 
 def test_a_node_is_drained_through_the_gateway_of_another(nodes: ClusterOfProcesses) -> None:
     drain = [*installed_command(), "node", "drain", "2", "--bootstrap", nodes.nodes[1].gateway]
-    subprocess.run(drain, check=True, timeout=PATIENCE_S)
+    subprocess.run(drain, check=True, timeout=PROCESS_PATIENCE_S)
     eventually(lambda: nodes.nodes[2].metric("walrus_partitions_led") == 0)

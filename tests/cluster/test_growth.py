@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from support.broker_process import BrokerProcess, installed_command
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.frequent_snapshots import COMMAND
 from support.metadata_callers import Callers
 from support.raw_client import RawClient
 from support.timing import assert_faster_than
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
@@ -44,7 +45,7 @@ class Load:
 
     def __exit__(self, *_: object) -> None:
         self._is_over.set()
-        self._thread.join(PATIENCE_S)
+        self._thread.join(PROCESS_PATIENCE_S)
 
     def _produce(self) -> None:
         number = 0
@@ -52,7 +53,7 @@ class Load:
             number += 1
             self._producer.produce(TOPIC, b"%d" % number, partition=number % 2, on_delivery=self._delivered)
             self._producer.poll(0)
-        if self._producer.flush(PATIENCE_S):
+        if self._producer.flush(PROCESS_PATIENCE_S):
             self.failures.append("records wait still")
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
@@ -101,7 +102,7 @@ def add_through(nodes: ClusterOfProcesses, member: int) -> int:
 def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
     """Remove a live node and wait for it to exit."""
     command = ["node", "remove", str(node_id), "--bootstrap", nodes.nodes[through].bootstrap]
-    done = subprocess.run([*installed_command(), *command], capture_output=True, text=True, timeout=PATIENCE_S)
+    done = subprocess.run([*installed_command(), *command], capture_output=True, text=True, timeout=PROCESS_PATIENCE_S)
     assert done.returncode == 0, done.stderr
     nodes.nodes[node_id].wait_ended()
 

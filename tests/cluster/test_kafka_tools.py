@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 from interop.compat.programs import Client, NotHere, Workshop
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.kafka_tools import Done, KafkaTools, kafka_tools
+from support.waiting import eventually
 
 #: The first run downloads the tools. Other clients cover the same requests in every test run.
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(400)]

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 from interop.compat.programs import Client, NotHere, Workshop
-from support.clusters import cluster, eventually
+from support.clusters import cluster
 from support.kafka_tools import kafka_tools
+from support.waiting import eventually
 
 from walrusmq.cli import REMOVED
 

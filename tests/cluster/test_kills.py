@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
+from support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import first_messages
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import REMOVED as REMOVED_CODE
 
 ENTRIES = 100
-PATIENCE_S = 30.0
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +39,7 @@ def produce(nodes: ClusterOfProcesses, topic: str, numbers: range) -> None:
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "batch.num.messages": 10})
     for number in numbers:
         producer.produce(topic, b"%d" % number)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def consumed(nodes: ClusterOfProcesses, topic: str, count: int) -> list[int]:
@@ -54,7 +54,7 @@ def commit(nodes: ClusterOfProcesses, group_id: str, offset: int) -> None:
 
 def committed(nodes: ClusterOfProcesses, group_id: str) -> int:
     consumer = Consumer({"bootstrap.servers": nodes.bootstrap, "group.id": group_id})
-    (stored,) = consumer.committed([TopicPartition("logs", 0)], timeout=PATIENCE_S)
+    (stored,) = consumer.committed([TopicPartition("logs", 0)], timeout=PROCESS_PATIENCE_S)
     consumer.close()
     offset: int = stored.offset
     return offset
@@ -64,7 +64,7 @@ def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
     with cluster(tmp_path, 3) as nodes:
         config = {"walrus.segment.entries": str(ENTRIES)}
         admin = nodes.admin(1)
-        admin.create_topics([NewTopic("logs", 1, 1, config=config)])["logs"].result(PATIENCE_S)
+        admin.create_topics([NewTopic("logs", 1, 1, config=config)])["logs"].result(PROCESS_PATIENCE_S)
         produce(nodes, "logs", range(12 * ENTRIES))
         assert 3 in state(nodes, "logs")["segment_leaders"].values()
         groups = {f"group-{number}": number for number in range(9)}  # so that each node coordinates some
@@ -87,6 +87,6 @@ def test_a_leaving_node_hands_over_its_data(tmp_path: Path) -> None:
 def test_a_node_that_leads_only_empty_partitions_can_leave(tmp_path: Path) -> None:
     with cluster(tmp_path, 2) as nodes:
         admin = nodes.admin(1)
-        admin.create_topics([NewTopic("empty", 4, 1)])["empty"].result(PATIENCE_S)
+        admin.create_topics([NewTopic("empty", 4, 1)])["empty"].result(PROCESS_PATIENCE_S)
         command(nodes, "node", "remove", "2")
         assert set(nodes.metadata(1).brokers) == {1}

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.frequent_snapshots import COMMAND
 from support.raw_client import RawClient
+from support.waiting import eventually
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState

@@ -11,8 +11,9 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.broker_process import BrokerProcess
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.raw_client import RawClient
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
 
@@ -46,7 +47,7 @@ def produce(nodes: ClusterOfProcesses, through: int, topic: str, partition: int,
         producer.produce(
             topic, value, partition=partition, on_delivery=lambda error, _: failures.append(error) if error else None
         )
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
     assert not failures
 
 
@@ -55,7 +56,7 @@ def consume(nodes: ClusterOfProcesses, through: int, topic: str, partition: int,
     consumer = Consumer({**settings, "auto.offset.reset": "earliest"})
     consumer.assign([TopicPartition(topic, partition, 0)])
     values: list[bytes] = []
-    until = time.monotonic() + PATIENCE_S
+    until = time.monotonic() + PROCESS_PATIENCE_S
     while len(values) < count and time.monotonic() < until:
         message = consumer.poll(0.2)
         if message is not None and message.error() is None:

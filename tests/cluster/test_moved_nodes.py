@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -26,7 +27,7 @@ def produce(nodes: ClusterOfProcesses, text: str) -> None:
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "message.timeout.ms": 20_000})
     for partition in range(len(nodes.nodes)):
         producer.produce(TOPIC, f"{text} {partition}", partition=partition)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def read(nodes: ClusterOfProcesses, count: int) -> dict[int, list[str]]:

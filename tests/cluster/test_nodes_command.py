@@ -14,8 +14,9 @@ import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from support.broker_process import BrokerProcess
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.raw_client import RawClient
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import REMOVED as REMOVED_CODE
 from walrusmq.cli.nodes import HEADINGS
@@ -90,7 +91,7 @@ def test_any_node_shows_the_role_and_data_of_every_node(tmp_path: Path) -> None:
         producer = Producer({"bootstrap.servers": nodes.bootstrap})
         for number in range(30):
             producer.produce("t", b"x" * 100, partition=number % 3)
-        assert producer.flush(PATIENCE_S) == 0
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
         for asked in nodes.nodes:
             told = shown(nodes, asked)
             for node_id, node in nodes.nodes.items():
@@ -254,11 +255,11 @@ def test_a_drained_node_leads_nothing_until_it_restarts(tmp_path: Path) -> None:
         drain = ("node", "drain", "2", "--bootstrap", nodes.nodes[1].bootstrap)
         admin = nodes.admin(1)
         for name, config in {"orders": {"walrus.rotation": "off"}, "latest": {"cleanup.policy": "compact"}}.items():
-            admin.create_topics([NewTopic(name, 3, 1, config=config)])[name].result(PATIENCE_S)
+            admin.create_topics([NewTopic(name, 3, 1, config=config)])[name].result(PROCESS_PATIENCE_S)
         groups = [f"group-{number}" for number in range(6)]
         for group in groups:
             offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("orders", 0, 7)])
-            admin.alter_consumer_group_offsets([offsets])[group].result(PATIENCE_S)
+            admin.alter_consumer_group_offsets([offsets])[group].result(PROCESS_PATIENCE_S)
         drained = command(*drain)
         assert (drained.returncode, drained.stderr) == (0, "")
         assert "node 2 leads nothing: it can stop" in drained.stdout
@@ -270,7 +271,9 @@ def test_a_drained_node_leads_nothing_until_it_restarts(tmp_path: Path) -> None:
         assert nodes.nodes[2].stop() == 0
         admin = nodes.admin(1)
         for group in groups:
-            found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(PATIENCE_S)
+            found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result(
+                PROCESS_PATIENCE_S
+            )
             assert [each.offset for each in found.topic_partitions] == [7]
         nodes.nodes[2].start()
         eventually(lambda: shown(nodes, 3)[2]["state"] == "live")

@@ -6,9 +6,10 @@ import time
 from pathlib import Path
 
 import pytest
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.metadata_callers import Callers
 from support.timing import assert_faster_than
+from support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import first_messages
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +35,7 @@ def produce(bootstrap: str, is_over: threading.Event, failures: list[str]) -> in
                 TOPIC, b"%d" % count, partition=partition,
                 on_delivery=lambda error, _: failures.append(str(error)) if error else None,
             )  # fmt: skip
-        if producer.flush(PATIENCE_S):
+        if producer.flush(PROCESS_PATIENCE_S):
             failures.append(f"round {count} isn't stored in time")
             break
         count += 1
@@ -51,7 +52,7 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
     monkeypatch.setenv("WALRUS_MONITOR_CHECK_MS", str(LOOK_MS))
     with cluster(tmp_path, 1) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
-        admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(PATIENCE_S)
+        admin.create_topics([NewTopic(TOPIC, PARTITIONS, 1)])[TOPIC].result(PROCESS_PATIENCE_S)
         is_over, failures, counts = threading.Event(), list[str](), list[int]()
         load = threading.Thread(target=lambda: counts.append(produce(nodes.nodes[1].bootstrap, is_over, failures)))
         load.start()
@@ -68,7 +69,7 @@ def test_new_nodes_get_their_share_under_load_and_have_it_again_after_a_rolling_
             assert leaders(nodes) == settled
         finally:
             is_over.set()
-            load.join(PATIENCE_S)
+            load.join(PROCESS_PATIENCE_S)
         assert failures == []
         for partition in range(PARTITIONS):
             assert consumed(nodes.bootstrap, partition, counts[0]) == list(range(counts[0]))

@@ -12,7 +12,8 @@ import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
 from support.broker_process import BrokerProcess, installed_command
-from support.clusters import PATIENCE_S, ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -23,7 +24,9 @@ PARTITIONS = 3
 def recover(node: BrokerProcess, *words: str, answer: str = "") -> subprocess.CompletedProcess[str]:
     """Run ``walrusmq node recover`` on a node's data folder."""
     command = [*installed_command(), "node", "recover", "--data-dir", str(node.data), *words]
-    return subprocess.run(command, input=answer, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
+    return subprocess.run(
+        command, input=answer, capture_output=True, text=True, timeout=PROCESS_PATIENCE_S, check=False
+    )
 
 
 def produce(nodes: ClusterOfProcesses, value: str) -> None:
@@ -31,7 +34,7 @@ def produce(nodes: ClusterOfProcesses, value: str) -> None:
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "message.timeout.ms": 20_000})
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, value, partition=partition)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 @contextmanager
@@ -63,7 +66,7 @@ def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> N
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         topic = NewTopic(TOPIC, num_partitions=PARTITIONS, replication_factor=1)
         admin = nodes.admin(1)
-        admin.create_topics([topic], operation_timeout=15)[TOPIC].result(PATIENCE_S)
+        admin.create_topics([topic], operation_timeout=15)[TOPIC].result(PROCESS_PATIENCE_S)
         produce(nodes, "before")
         assert consumed(nodes, "readers", 3) == ["before"] * 3
         left = nodes.nodes[1]

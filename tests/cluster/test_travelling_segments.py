@@ -16,16 +16,16 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 from kafka.admin import KafkaAdminClient
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import first_messages
 from support.embedded import batch_of
 from support.raw_client import RawClient, produce_request
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
 ENTRIES = 100
-PATIENCE_S = 30.0
 LEASE_S = 3.0
 
 pytestmark = pytest.mark.slow
@@ -42,7 +42,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcess
 def create(nodes: ClusterOfProcesses, topic: str, **configs: str) -> None:
     config = {"walrus.segment.entries": str(ENTRIES)} | {name.replace("_", "."): text for name, text in configs.items()}
     admin = nodes.admin(1)  # the client must outlive the request
-    admin.create_topics([NewTopic(topic, 1, 1, config=config)])[topic].result(PATIENCE_S)
+    admin.create_topics([NewTopic(topic, 1, 1, config=config)])[topic].result(PROCESS_PATIENCE_S)
 
 
 def produced(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, bytes]:
@@ -57,7 +57,7 @@ def produced(nodes: ClusterOfProcesses, topic: str, count: int) -> dict[int, byt
 
     for number in range(count):
         producer.produce(topic, str(number), on_delivery=stored)
-        assert producer.flush(PATIENCE_S) == 0
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
     return acknowledged
 
 
@@ -98,7 +98,7 @@ def test_batches_in_flight_are_stored_once_and_in_order_when_the_leader_changes(
     producer = Producer({"bootstrap.servers": nodes.bootstrap, "enable.idempotence": True, "batch.num.messages": 5})
     for number in range(count):
         producer.produce("flying", str(number), on_delivery=lambda error, _: errors.append(error) if error else None)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
     assert not errors
     assert len(set(state(nodes, "flying")["segment_leaders"].values())) == 3
     assert list(consumed(nodes.bootstrap, "flying", count).values()) == [b"%d" % number for number in range(count)]

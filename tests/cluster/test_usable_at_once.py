@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
-from support.clusters import ClusterOfProcesses, cluster, eventually
+from support.clusters import ClusterOfProcesses, cluster
 from support.embedded import batch_of, fetch
 from support.raw_client import RawClient, produce_request
+from support.waiting import eventually
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic

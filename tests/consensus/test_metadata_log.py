@@ -10,8 +10,9 @@ import time
 from typing import Any
 
 import pytest
-from support.journal import FOLDER, PATIENCE_S, Journal, fail, heal, make_log, outcomes, started
+from support.journal import FOLDER, Journal, fail, heal, make_log, outcomes, started
 from support.lossy_disk import LossyDisk
+from support.waiting import PATIENCE_S
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES
 from walrusmq.consensus.errors import (

@@ -10,9 +10,9 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from support.journal import PATIENCE_S, fail, heal, outcomes
+from support.journal import fail, heal, outcomes
 from support.log_group import FOLDER, LogGroup
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus import forwarding, metadata_log
 from walrusmq.consensus.errors import LogNotRunning, ProposalUncertain, TooManyProposals

@@ -7,9 +7,9 @@ import random
 import time
 
 import pytest
-from support.journal import PATIENCE_S
 from support.log_group import LogGroup
 from support.lossy_disk import PowerLoss
+from support.waiting import PATIENCE_S
 
 from walrusmq.consensus import metadata_log
 from walrusmq.consensus.metadata_log import MetadataLog

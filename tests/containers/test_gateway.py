@@ -11,7 +11,7 @@ from testcontainers.core.network import Network
 from testcontainers.core.wait_strategies import LogMessageWaitStrategy
 
 GATEWAY_PORT = 9095
-PATIENCE_S = 60
+CONTAINER_START_S = 60
 SETTINGS = {
     "WALRUS_INTERNAL_LISTEN": "0.0.0.0:9093",
     "WALRUS_CLUSTER_SECRET": "known to these three",
@@ -32,18 +32,18 @@ def test_one_mapped_port_is_enough_for_the_whole_cluster(image: str) -> None:
         config: dict[str, str | int | float | bool] = {"bootstrap.servers": address, "client.id": f"app,via={address}"}
 
         admin = AdminClient(config)
-        admin.create_topics([NewTopic("t", 3, replica_assignment=[[1], [2], [3]])])["t"].result(PATIENCE_S)
-        brokers = admin.list_topics(timeout=PATIENCE_S).brokers.values()
+        admin.create_topics([NewTopic("t", 3, replica_assignment=[[1], [2], [3]])])["t"].result(CONTAINER_START_S)
+        brokers = admin.list_topics(timeout=CONTAINER_START_S).brokers.values()
         assert [f"{broker.host}:{broker.port}" for broker in brokers] == [address]
 
         producer = Producer(config | {"enable.idempotence": True})
         for index in range(3):
             producer.produce("t", b"%d" % index, partition=index)
-        assert producer.flush(PATIENCE_S) == 0
+        assert producer.flush(CONTAINER_START_S) == 0
 
         with closing(Consumer(config | {"group.id": "g", "auto.offset.reset": "earliest"})) as consumer:
             consumer.subscribe(["t"])
-            assert {message.value() for message in consumer.consume(3, PATIENCE_S)} == {b"0", b"1", b"2"}
+            assert {message.value() for message in consumer.consume(3, CONTAINER_START_S)} == {b"0", b"1", b"2"}
             ends = [TopicPartition("t", index, 1) for index in range(3)]
             consumer.commit(offsets=ends, asynchronous=False)
-            assert [each.offset for each in consumer.committed(ends, PATIENCE_S)] == [1, 1, 1]
+            assert [each.offset for each in consumer.committed(ends, CONTAINER_START_S)] == [1, 1, 1]

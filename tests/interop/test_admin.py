@@ -20,10 +20,10 @@ from confluent_kafka.admin import (
 from kafka import KafkaAdminClient
 from kafka.structs import TopicPartition as PythonPartition
 from support.broker_process import BrokerProcess
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode
 
-TIMEOUT_S = 30.0
 RECORDS = 10
 
 
@@ -43,28 +43,28 @@ def fill(broker: BrokerProcess, topic: str, **config: Any) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap, **config})
     for number in range(RECORDS):
         producer.produce(topic, b"%d" % number, partition=0)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def watermarks(broker: BrokerProcess, topic: str) -> tuple[int, int]:
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "none"})
-    low, high = consumer.get_watermark_offsets(TopicPartition(topic, 0), TIMEOUT_S)
+    low, high = consumer.get_watermark_offsets(TopicPartition(topic, 0), PROCESS_PATIENCE_S)
     consumer.close()
     return low, high
 
 
 def test_confluent_kafka_adds_partitions(broker: BrokerProcess, topic: str, confluent: AdminClient) -> None:
-    confluent.create_partitions([NewPartitions(topic, 4)])[topic].result(TIMEOUT_S)
-    assert len(confluent.list_topics(topic, TIMEOUT_S).topics[topic].partitions) == 4
+    confluent.create_partitions([NewPartitions(topic, 4)])[topic].result(PROCESS_PATIENCE_S)
+    assert len(confluent.list_topics(topic, PROCESS_PATIENCE_S).topics[topic].partitions) == 4
     with pytest.raises(KafkaException) as refused:
-        confluent.create_partitions([NewPartitions(topic, 2)])[topic].result(TIMEOUT_S)
+        confluent.create_partitions([NewPartitions(topic, 2)])[topic].result(PROCESS_PATIENCE_S)
     assert refused.value.args[0].code() == ErrorCode.INVALID_PARTITIONS
 
 
 def test_confluent_kafka_deletes_records(broker: BrokerProcess, topic: str, confluent: AdminClient) -> None:
     fill(broker, topic)
     (future,) = confluent.delete_records([TopicPartition(topic, 0, 4)]).values()
-    assert future.result(TIMEOUT_S).low_watermark == 4
+    assert future.result(PROCESS_PATIENCE_S).low_watermark == 4
     assert watermarks(broker, topic) == (4, RECORDS)
 
 
@@ -73,17 +73,17 @@ def test_confluent_kafka_lists_no_acls_and_cannot_create_any(confluent: AdminCli
         ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
     )
     # librdkafka doesn't report SECURITY_DISABLED as an error here, with Kafka either
-    assert confluent.describe_acls(everything).result(TIMEOUT_S) == []
+    assert confluent.describe_acls(everything).result(PROCESS_PATIENCE_S) == []
     binding = AclBinding(
         ResourceType.TOPIC, "t", ResourcePatternType.LITERAL, "User:a", "*", AclOperation.READ, AclPermissionType.ALLOW
     )
     with pytest.raises(KafkaException) as refused:
-        confluent.create_acls([binding])[binding].result(TIMEOUT_S)
+        confluent.create_acls([binding])[binding].result(PROCESS_PATIENCE_S)
     assert refused.value.args[0].code() == ErrorCode.SECURITY_DISABLED
 
 
 def test_confluent_kafka_lists_no_credentials(confluent: AdminClient) -> None:
-    assert confluent.describe_user_scram_credentials().result(TIMEOUT_S) == {}
+    assert confluent.describe_user_scram_credentials().result(PROCESS_PATIENCE_S) == {}
 
 
 def test_kafka_python_adds_partitions_and_deletes_records(

@@ -17,6 +17,7 @@ from support.confluent import consume, produce
 from support.embedded import batch_of
 from support.raw_client import RawClient, produce_request
 from support.samples import Received, Sample
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -24,11 +25,10 @@ from walrusmq.testing import Broker
 
 RECORD = Sample(b"key", b"value")
 FIRST = [Received(0, RECORD)]
-TIMEOUT_S = 30.0
 
 
 def topic_names(broker: BrokerProcess) -> set[str]:
-    return set(AdminClient({"bootstrap.servers": broker.bootstrap}).list_topics(timeout=TIMEOUT_S).topics)
+    return set(AdminClient({"bootstrap.servers": broker.bootstrap}).list_topics(timeout=PROCESS_PATIENCE_S).topics)
 
 
 @pytest.fixture
@@ -50,14 +50,14 @@ def test_confluent_kafka_creates_a_topic_with_its_first_record(broker: BrokerPro
 @pytest.mark.usefixtures("no_complaints")
 def test_kafka_python_creates_a_topic_with_its_first_record(broker: BrokerProcess) -> None:
     producer = KafkaProducer(bootstrap_servers=broker.bootstrap)
-    assert producer.send("by-kafka-python", RECORD.value, RECORD.key).get(TIMEOUT_S).offset == 0
+    assert producer.send("by-kafka-python", RECORD.value, RECORD.key).get(PROCESS_PATIENCE_S).offset == 0
     producer.close()
     assert consume(broker.bootstrap, "by-kafka-python", 1) == FIRST
 
 
 @pytest.mark.usefixtures("no_complaints")
 async def test_aiokafka_creates_a_topic_with_its_first_record(broker: BrokerProcess) -> None:
-    async with asyncio.timeout(TIMEOUT_S), AIOKafkaProducer(bootstrap_servers=broker.bootstrap) as producer:
+    async with asyncio.timeout(PROCESS_PATIENCE_S), AIOKafkaProducer(bootstrap_servers=broker.bootstrap) as producer:
         metadata = await producer.send_and_wait("by-aiokafka", RECORD.value, RECORD.key)
         assert int(metadata.offset) == 0
     assert consume(broker.bootstrap, "by-aiokafka", 1) == FIRST
@@ -66,7 +66,7 @@ async def test_aiokafka_creates_a_topic_with_its_first_record(broker: BrokerProc
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="needs kcat")
 def test_kcat_creates_a_topic_with_its_first_record(broker: BrokerProcess) -> None:
     command = ["kcat", "-b", broker.bootstrap, "-P", "-t", "by-kcat", "-K:"]
-    done = subprocess.run(command, input=b"key:value\n", capture_output=True, timeout=TIMEOUT_S, check=False)
+    done = subprocess.run(command, input=b"key:value\n", capture_output=True, timeout=PROCESS_PATIENCE_S, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
     assert consume(broker.bootstrap, "by-kcat", 1) == FIRST
 

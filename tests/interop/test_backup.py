@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
-from support.clusters import eventually
+from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S, eventually
 
 KEYS = 50
 FIRST_ENTRIES = 500
@@ -54,7 +54,7 @@ class Writing:
                 self._producer.produce(topic, b"%d" % number, b"%d" % (number % KEYS), on_delivery=self._delivered)
             self._producer.poll(0.001)
             number += 1
-        assert self._producer.flush(PATIENCE_S) == 0
+        assert self._producer.flush(PROCESS_PATIENCE_S) == 0
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
         assert error is None, error
@@ -75,7 +75,7 @@ def read(broker: BrokerProcess, topic: str) -> list[tuple[bytes | None, int]]:
     consumer.assign([TopicPartition(topic, 0, 0)])
     found = []
     while True:
-        message = consumer.poll(PATIENCE_S)
+        message = consumer.poll(PROCESS_PATIENCE_S)
         assert message is not None, "no end"
         if message.error() is not None:
             assert message.error().code() == KafkaError._PARTITION_EOF, message.error()
@@ -97,7 +97,7 @@ def test_a_copy_of_a_running_nodes_folder_has_every_record_acknowledged_before_i
     copy = tmp_path / "copy"
     (copy / "data").mkdir(parents=True)
     with Writing(broker, keyed, plain) as writing:
-        assert writing.has_begun.wait(PATIENCE_S)
+        assert writing.has_begun.wait(PROCESS_PATIENCE_S)
         last, count = dict(writing.last), writing.count
         copy_to(copy / "data", broker.data / "metadata", broker.data / "node.json")
         # these rounds replace segments that the copied metadata lists

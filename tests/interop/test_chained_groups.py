@@ -13,8 +13,8 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaError, 
 from confluent_kafka.admin import AdminClient, OffsetSpec
 from support.broker_process import BrokerProcess
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
-PATIENCE_S = 60.0
 PARTITIONS = 4
 MAX_MEMBERS = 3
 POLL_S = 0.1
@@ -70,7 +70,7 @@ class Worker:
             if message.error() is not None:
                 raise KafkaException(message.error())
             self._producer.produce(self._target, message.value())
-        assert self._producer.flush(PATIENCE_S) == 0
+        assert self._producer.flush(PROCESS_PATIENCE_S) == 0
         self._has_to_commit = bool(messages) or self._has_to_commit
         if self._has_to_commit:
             self._commit()
@@ -88,7 +88,7 @@ class Worker:
 
     def leave(self) -> None:
         self._is_leaving.set()
-        self._thread.join(PATIENCE_S)
+        self._thread.join(PROCESS_PATIENCE_S)
         assert not self._thread.is_alive()
         if self.failure is not None:
             raise self.failure
@@ -125,7 +125,7 @@ def values_of(bootstrap: str, topic: str, expected: set[bytes]) -> set[bytes]:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "reader", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(PARTITIONS)])
     seen: set[bytes] = set()
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while not seen >= expected and time.monotonic() < deadline:
         seen.update(message.value() for message in consumer.consume(1000, POLL_S))
     consumer.close()
@@ -138,16 +138,16 @@ def lags(bootstrap: str, group: str, topic: str) -> list[int]:
     partitions = [TopicPartition(topic, partition) for partition in range(PARTITIONS)]
     ends = admin.list_offsets({partition: OffsetSpec.latest() for partition in partitions})
     wanted = ConsumerGroupTopicPartitions(group, partitions)
-    committed = admin.list_consumer_group_offsets([wanted])[group].result(PATIENCE_S).topic_partitions
+    committed = admin.list_consumer_group_offsets([wanted])[group].result(PROCESS_PATIENCE_S).topic_partitions
     return [
-        ends[partition].result(PATIENCE_S).offset - found.offset
+        ends[partition].result(PROCESS_PATIENCE_S).offset - found.offset
         for partition, found in zip(partitions, committed, strict=True)
     ]
 
 
 def catch_up(bootstrap: str, stage: Stage) -> None:
     """Wait until the group has no lag."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while any(behind := lags(bootstrap, stage.group, stage.source)):
         assert time.monotonic() < deadline, f"{stage.group} is behind by {behind}"
         time.sleep(POLL_S)
@@ -173,7 +173,7 @@ def test_a_pipeline_loses_nothing_while_group_members_come_and_go(broker: Broker
             value = b"%d" % len(sent)
             producer.produce(topics[0], value)
             sent.add(value)
-        assert producer.flush(PATIENCE_S) == 0
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
         chance.choice(stages).changes(chance)
         time.sleep(chance.random() / CHANGES_PER_S)
     assert values_of(broker.bootstrap, topics[-1], sent) == sent

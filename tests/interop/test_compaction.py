@@ -11,11 +11,12 @@ from typing import NamedTuple
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
+from support.broker_process import BrokerProcess, StartBroker
 from support.compacted import CompactedModel
 from support.confluent import end_offset
 from support.steady_producer import SteadyProducer
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.records.batch import Record
@@ -62,7 +63,7 @@ def read_to_end(bootstrap: str, topic: str, end: int | None = None) -> list[Reco
                          "enable.partition.eof": True, "enable.auto.commit": False})  # fmt: skip
     consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
     found: list[Record] = []
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while time.monotonic() < deadline:
         message = consumer.poll(1.0)
         if message is None:
@@ -152,7 +153,7 @@ def test_committed_offsets_are_compacted_and_survive_a_kill(start_broker: StartB
     broker.kill()
     broker.start()
     for group, member in members.items():
-        committed = member.committed([TopicPartition(topic, 0), TopicPartition(topic, 1)], PATIENCE_S)
+        committed = member.committed([TopicPartition(topic, 0), TopicPartition(topic, 1)], PROCESS_PATIENCE_S)
         assert [(each.offset, each.metadata) for each in committed] == [
             (COMMITS - 1, f"{group} {COMMITS - 1}"), (7, None)
         ]  # fmt: skip
@@ -161,7 +162,7 @@ def test_committed_offsets_are_compacted_and_survive_a_kill(start_broker: StartB
 
 def wait_until_small(folder: Path, size_bytes: int) -> int:
     """Wait until a partition's logs have shrunk to ``size_bytes``, and return their size."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while (size := sum(size_of(path) for path in folder.glob("*.log"))) > size_bytes:
         assert time.monotonic() < deadline, f"{size} bytes are left"
         time.sleep(0.1)
@@ -200,7 +201,7 @@ def test_reads_stay_correct_while_compaction_replaces_segments(start_broker: Sta
         finally:
             is_over.set()
         for reader in readers:
-            reader.result(PATIENCE_S)
+            reader.result(PROCESS_PATIENCE_S)
     written = producer.model.offsets()
     for reading in readings:
         reading.check(written)
@@ -240,7 +241,7 @@ def test_ten_million_updates_of_a_thousand_keys_compact_to_a_small_log(start_bro
                 except BufferError:
                     producer.poll(0.1)
         producer.poll(0)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
     (folder,) = [path.parent for path in broker.data.glob("topics/*/topic") if topic in path.read_text()]
     size = wait_until_small(folder, SOAK_BYTES)
     found = read_to_end(broker.bootstrap, topic)

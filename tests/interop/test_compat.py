@@ -14,7 +14,8 @@ from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
 from interop.compat.scenarios import FEATURES
 from interop.compat.table import PAGE, Row, Table, documented, renewed, with_absent_rows, worse
 from support.broker_process import BrokerProcess
-from support.clusters import cluster, eventually
+from support.clusters import cluster
+from support.waiting import eventually
 
 #: The first run of a toolchain's clients fetches and compiles them.
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]

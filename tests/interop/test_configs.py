@@ -19,11 +19,11 @@ from support.confluent import consume, produce
 from support.raw_client import RawClient
 from support.samples import check_same, samples
 from support.topics import SEGMENT_ENTRIES, make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
-TIMEOUT_S = 30.0
 #: By name: the value, where it comes from, and whether that is the default.
 Configs = dict[str, tuple[str, ConfigSource, bool]]
 
@@ -35,7 +35,7 @@ def admin(broker: BrokerProcess) -> AdminClient:
 
 def described(admin: AdminClient, kind: ResourceType, name: str) -> Configs:
     (future,) = admin.describe_configs([ConfigResource(kind, name)]).values()
-    entries: dict[str, Any] = future.result(TIMEOUT_S)
+    entries: dict[str, Any] = future.result(PROCESS_PATIENCE_S)
     return {each.name: (each.value, ConfigSource(each.source), each.is_default) for each in entries.values()}
 
 
@@ -44,7 +44,7 @@ def set_one(admin: AdminClient, topic: str, name: str, value: str) -> None:
     entry = ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     (future,) = admin.incremental_alter_configs([resource]).values()
-    future.result(TIMEOUT_S)
+    future.result(PROCESS_PATIENCE_S)
 
 
 def replace_all(admin: AdminClient, topic: str, **values: str) -> None:
@@ -52,7 +52,7 @@ def replace_all(admin: AdminClient, topic: str, **values: str) -> None:
     configs = {name.replace("_", "."): value for name, value in values.items()}
     with pytest.deprecated_call():
         (future,) = admin.alter_configs([ConfigResource(ResourceType.TOPIC, topic, set_config=configs)]).values()
-    future.result(TIMEOUT_S)
+    future.result(PROCESS_PATIENCE_S)
 
 
 def test_both_alter_apis_set_a_topic_config_and_the_legacy_one_resets_the_rest(
@@ -107,7 +107,7 @@ def test_a_compacted_topic_rejects_records_without_a_key(broker: BrokerProcess) 
     producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 0})
     for key in (b"k", None, b"k"):
         producer.produce(topic, b"v", key, on_delivery=lambda error, _: outcomes.append(error))
-        assert producer.flush(TIMEOUT_S) == 0
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
     refusals = [None if error is None else error.code() for error in outcomes]
     assert refusals == [None, KafkaError.INVALID_RECORD, None]
 

@@ -9,9 +9,9 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from support.broker_process import BrokerProcess
 from support.confluent import consume, produce
 from support.samples import Sample, check_same, samples
+from support.waiting import PROCESS_PATIENCE_S
 
 RECORDS = 2000
-PATIENCE_S = 20.0
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "lz4", "snappy", "zstd"])
@@ -46,11 +46,11 @@ def test_a_consumer_that_waits_at_the_end_gets_new_records(broker: BrokerProcess
     with closing(Consumer({**config, "enable.partition.eof": True, "fetch.wait.max.ms": 100})) as consumer:
         consumer.assign([TopicPartition(topic, 0, 0)])
         for offset, value in enumerate((b"first", b"second")):
-            end = consumer.poll(PATIENCE_S)
+            end = consumer.poll(PROCESS_PATIENCE_S)
             assert end is not None
             assert (end.error(), end.offset()) == (KafkaError._PARTITION_EOF, offset)
             produce(broker.bootstrap, topic, [Sample(None, value)])
-            message = consumer.poll(PATIENCE_S)
+            message = consumer.poll(PROCESS_PATIENCE_S)
             assert message is not None
             assert (message.offset(), message.value()) == (offset, value)
 
@@ -70,7 +70,7 @@ def test_null_and_empty_keys_and_values_round_trip(broker: BrokerProcess, topic:
 def test_a_transactional_producer_gets_a_clear_error(broker: BrokerProcess) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "x", "log_level": 0})
     with pytest.raises(KafkaException, match="doesn't support transactions yet"):
-        producer.init_transactions(PATIENCE_S)
+        producer.init_transactions(PROCESS_PATIENCE_S)
 
 
 def test_a_consumer_with_the_new_group_protocol_fails_at_once(broker: BrokerProcess, topic: str) -> None:
@@ -78,7 +78,7 @@ def test_a_consumer_with_the_new_group_protocol_fails_at_once(broker: BrokerProc
         {"bootstrap.servers": broker.bootstrap, "group.id": "new", "group.protocol": "consumer", "log_level": 0}
     )
     consumer.subscribe([topic])
-    told = consumer.poll(PATIENCE_S)
+    told = consumer.poll(PROCESS_PATIENCE_S)
     assert told is not None
     assert "ConsumerGroupHeartbeat" in str(told.error())
     assert "refused a request" in broker.log_text()

@@ -19,7 +19,7 @@ from support.broker_process import BrokerProcess, StartBroker, free_address
 from support.confluent import consume, end_offset
 
 #: A worker takes a few seconds to start, then waits for the killed worker's session to expire.
-PATIENCE_S = 90.0
+WORKER_START_S = 90.0
 POLL_S = 0.2
 CONNECT = Client("Kafka Connect", lambda: "as in build.sh", "connect", "connect")
 INTERNAL = ("connect-configs", "connect-offsets", "connect-status")
@@ -49,7 +49,7 @@ class Worker:
         request = urllib.request.Request(self._address + path, data, {"Content-Type": "application/json"})
         request.method = "GET" if data is None else "PUT"
         try:
-            with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
+            with urllib.request.urlopen(request, timeout=WORKER_START_S) as answer:
                 return json.load(answer)
         except (urllib.error.HTTPError, ConnectionError):
             return None
@@ -96,7 +96,7 @@ def a_worker(command: Sequence[str], broker: BrokerProcess, folder: Path) -> Ite
         yield Worker(address)
     finally:
         process.kill()
-        process.wait(PATIENCE_S)
+        process.wait(WORKER_START_S)
 
 
 def values(broker: BrokerProcess, count: int) -> list[bytes | None]:
@@ -104,7 +104,7 @@ def values(broker: BrokerProcess, count: int) -> list[bytes | None]:
 
 
 def wait_for(is_so: Callable[[], object], folder: Path) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + WORKER_START_S
     while not is_so():
         assert time.monotonic() < deadline, (folder / "worker.log").read_text()[-5000:]
         time.sleep(POLL_S)
@@ -131,7 +131,7 @@ def test_a_killed_worker_resumes_where_it_left_off(
     for resource, described in admin.describe_configs(
         [ConfigResource(ResourceType.TOPIC, topic) for topic in INTERNAL]
     ).items():
-        assert described.result(PATIENCE_S)["cleanup.policy"].value == "compact", resource
+        assert described.result(WORKER_START_S)["cleanup.policy"].value == "compact", resource
     broker.kill()
     broker.start()
     with file.open("a") as lines:

@@ -5,8 +5,9 @@ import asyncio
 from confluent_kafka import Producer
 from support.confluent import delivered_offset
 from support.crash_disk import CrashDisk
-from support.embedded import PATIENCE_S, Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.reading import read_all
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.handlers import produce
 from walrusmq.broker.handlers.produce import ProduceAnswer

@@ -9,8 +9,8 @@ from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from support.broker_process import BrokerProcess, StartBroker
+from support.waiting import PROCESS_PATIENCE_S
 
-PATIENCE_S = 20.0
 FIRST_RECORD_S = 0.5
 TRIES = 20
 INTERNAL_TOPIC = "__consumer_offsets"
@@ -30,7 +30,7 @@ def test_the_first_group_of_a_new_node_reads_without_delay(
         pytest.skip(str(reason))
     outcome = measured(command, broker.bootstrap, "first")
     assert outcome.verdict is Verdict.PASS, outcome.remark
-    topics = AdminClient({"bootstrap.servers": broker.bootstrap}).list_topics(timeout=PATIENCE_S).topics
+    topics = AdminClient({"bootstrap.servers": broker.bootstrap}).list_topics(timeout=PROCESS_PATIENCE_S).topics
     replicas = {len(partition.replicas) for partition in topics[INTERNAL_TOPIC].partitions.values()}
     assert replicas == {1}
 
@@ -40,7 +40,7 @@ def read_first(bootstrap: str, topic: str, group: str) -> float:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
     started = time.monotonic()
     consumer.subscribe([topic])
-    message = consumer.poll(PATIENCE_S)
+    message = consumer.poll(PROCESS_PATIENCE_S)
     took_s = time.monotonic() - started
     assert message is not None
     assert message.error() is None
@@ -52,12 +52,12 @@ def test_there_is_no_initial_rebalance_delay(broker: BrokerProcess, topic: str) 
     """Kafka's default is to wait three seconds."""
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce(topic, b"one")
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
     assert any(read_first(broker.bootstrap, topic, f"group-{number}") < FIRST_RECORD_S for number in range(TRIES))
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    (node,) = admin.list_topics(timeout=PATIENCE_S).brokers
+    (node,) = admin.list_topics(timeout=PROCESS_PATIENCE_S).brokers
     resource = ConfigResource(ConfigResource.Type.BROKER, str(node))
-    configs = admin.describe_configs([resource])[resource].result(PATIENCE_S)
+    configs = admin.describe_configs([resource])[resource].result(PROCESS_PATIENCE_S)
     assert configs["group.initial.rebalance.delay.ms"].value == "0"
 
 
@@ -71,13 +71,13 @@ def test_a_pattern_subscription_picks_up_a_topic_created_later(broker: BrokerPro
         }
     )
     consumer.subscribe(["^made-later-.*"])
-    nothing = consumer.poll(PATIENCE_S)
+    nothing = consumer.poll(PROCESS_PATIENCE_S)
     assert nothing is not None
     assert nothing.error().code() == KafkaError.UNKNOWN_TOPIC_OR_PART
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     producer.produce("made-later-by-producing", b"one")
-    assert producer.flush(PATIENCE_S) == 0
-    message = consumer.poll(PATIENCE_S)
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
+    message = consumer.poll(PROCESS_PATIENCE_S)
     assert message is not None
     assert message.value() == b"one"
     consumer.close()

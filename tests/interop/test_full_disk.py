@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient
-from support.broker_process import PATIENCE_S, BrokerProcess
+from support.broker_process import BrokerProcess
 from support.raw_client import RawClient, produce_request
 from support.small_disk import mounted_small_disk
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -96,8 +97,8 @@ def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(broker:
         assert status == 503
         assert str(broker.settings["data.dir"]) in reasons or topic in reasons
         assert readable(client, topic, count)
-        admin.delete_topics([filler], request_timeout=PATIENCE_S)[filler].result(PATIENCE_S)
-        deadline = time.monotonic() + PATIENCE_S
+        admin.delete_topics([filler], request_timeout=PROCESS_PATIENCE_S)[filler].result(PROCESS_PATIENCE_S)
+        deadline = time.monotonic() + PROCESS_PATIENCE_S
         while (answer := send(client, topic))[0]:
             assert answer[0] == ErrorCode.KAFKA_STORAGE_ERROR
             assert time.monotonic() < deadline, "writes didn't resume"

@@ -12,6 +12,7 @@ from confluent_kafka import Consumer, Producer
 from support.broker_process import BrokerProcess
 from support.raw_client import RawClient
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
@@ -19,7 +20,6 @@ from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 
-PATIENCE_S = 20.0
 POLL_MS = 100
 RECORDS = 100
 DESCRIBE_VERSION, FIND_VERSION, JOIN_VERSION, SYNC_VERSION = 6, 6, 9, 5
@@ -30,7 +30,7 @@ def produce(broker: BrokerProcess, topic: str) -> list[bytes]:
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     for value in values:
         producer.produce(topic, value)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
     return values
 
 
@@ -51,7 +51,7 @@ async def static_member(broker: BrokerProcess, topic: str, instance: str) -> Asy
 
 async def shared_out(*members: AIOKafkaConsumer) -> None:
     """Wait until each of the members has partitions."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(PROCESS_PATIENCE_S):
         while not all(member.assignment() for member in members):
             await asyncio.gather(*(member.getmany(timeout_ms=POLL_MS) for member in members))
 
@@ -75,7 +75,7 @@ async def test_a_static_member_comes_back_to_the_same_partitions_in_the_same_gen
 async def read_all_asynchronously(broker: BrokerProcess, topic: str) -> list[bytes]:
     values: list[bytes] = []
     async with (
-        asyncio.timeout(PATIENCE_S),
+        asyncio.timeout(PROCESS_PATIENCE_S),
         AIOKafkaConsumer(
             topic, bootstrap_servers=broker.bootstrap, group_id="aiokafka", auto_offset_reset="earliest"
         ) as consumer,
@@ -91,7 +91,7 @@ def read_all(broker: BrokerProcess, topic: str) -> list[bytes]:
         {"bootstrap.servers": broker.bootstrap, "group.id": "confluent", "auto.offset.reset": "earliest"}
     )
     consumer.subscribe([topic])
-    messages = consumer.consume(RECORDS, PATIENCE_S)
+    messages = consumer.consume(RECORDS, PROCESS_PATIENCE_S)
     consumer.close()
     return [message.value() for message in messages]
 

@@ -14,11 +14,11 @@ from aiokafka import TopicPartition as AioPartition
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S, until
 
 pytestmark = pytest.mark.slow
 
 SESSION_S = 10.0
-PATIENCE_S = 60.0
 PARTITIONS = 4
 RECORDS = 400
 DOWN_S = 0.5
@@ -28,7 +28,7 @@ def produce(bootstrap: str, topic: str, numbers: range) -> None:
     producer = Producer({"bootstrap.servers": bootstrap, "message.timeout.ms": 30_000})
     for number in numbers:
         producer.produce(topic, b"%d" % number, partition=number % PARTITIONS)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def restart(broker: BrokerProcess, ending: str) -> float:
@@ -69,7 +69,7 @@ class Members:
             consumer.subscribe([topic])
 
     def poll_until(self, done: Callable[[], bool]) -> None:
-        until = time.monotonic() + PATIENCE_S
+        until = time.monotonic() + PROCESS_PATIENCE_S
         while not done():
             assert time.monotonic() < until, f"after {len(self.seen)} records"
             for number, consumer in enumerate(self.consumers):
@@ -166,19 +166,14 @@ async def resume(broker: BrokerProcess, topic: str) -> None:
         finally:
             await consumer.stop()
 
-    async def until(done: Callable[[], bool]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while not done():  # noqa: ASYNC110
-                await asyncio.sleep(0.02)
-
     members = [asyncio.create_task(member()) for _ in range(2)]
     await loop.run_in_executor(None, produce, broker.bootstrap, topic, range(RECORDS))
-    await until(lambda: len(seen) > RECORDS // 2)
+    await until(lambda: len(seen) > RECORDS // 2, PROCESS_PATIENCE_S)
     ready_s = await loop.run_in_executor(None, restart, broker, "kill")
     await loop.run_in_executor(None, produce, broker.bootstrap, topic, range(RECORDS, 2 * RECORDS))
-    await until(lambda: any(number >= RECORDS for number in seen))
+    await until(lambda: any(number >= RECORDS for number in seen), PROCESS_PATIENCE_S)
     assert time.monotonic() - ready_s < SESSION_S
-    await until(lambda: set(seen) == set(range(2 * RECORDS)))
+    await until(lambda: set(seen) == set(range(2 * RECORDS)), PROCESS_PATIENCE_S)
     assert not any(each.done() for each in members), "nobody gave up"
     for each in members:
         each.cancel()

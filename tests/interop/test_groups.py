@@ -11,10 +11,9 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer
 from confluent_kafka.admin import AdminClient
 from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 pytestmark = pytest.mark.slow
-
-PATIENCE_S = 20.0
 
 
 def consumer(bootstrap: str, group: str, **config: Any) -> Consumer:
@@ -34,11 +33,11 @@ def produce(bootstrap: str, topic: str, values: list[bytes], partitions: int = 1
     producer = Producer({"bootstrap.servers": bootstrap})
     for index, value in enumerate(values):
         producer.produce(topic, value, partition=index % partitions)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def poll_until(consumers: list[Consumer], done: Callable[[], bool], seen: list[bytes]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while not done():
         assert time.monotonic() < deadline, f"after {len(seen)} records"
         for each in consumers:
@@ -98,15 +97,15 @@ def test_admin_calls_list_describe_and_delete_a_group(broker: BrokerProcess) -> 
     poll_until([member], lambda: bool(seen), seen := [])
     member.commit(asynchronous=False)
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    described = admin.describe_consumer_groups(["managed"])["managed"].result(PATIENCE_S)
+    described = admin.describe_consumer_groups(["managed"])["managed"].result(PROCESS_PATIENCE_S)
     assert described.state.name == "STABLE"
     assert [partition.topic for partition in described.members[0].assignment.topic_partitions] == [topic]
     member.close()
-    listed = admin.list_consumer_groups().result(PATIENCE_S)
+    listed = admin.list_consumer_groups().result(PROCESS_PATIENCE_S)
     assert "managed" in [group.group_id for group in listed.valid]
     wanted = [ConsumerGroupTopicPartitions("managed")]
-    offsets = admin.list_consumer_group_offsets(wanted)["managed"].result(PATIENCE_S)
+    offsets = admin.list_consumer_group_offsets(wanted)["managed"].result(PROCESS_PATIENCE_S)
     assert [(each.topic, each.offset) for each in offsets.topic_partitions] == [(topic, 1)]
-    admin.delete_consumer_groups(["managed"])["managed"].result(PATIENCE_S)
-    listed = admin.list_consumer_groups().result(PATIENCE_S)
+    admin.delete_consumer_groups(["managed"])["managed"].result(PROCESS_PATIENCE_S)
+    listed = admin.list_consumer_groups().result(PROCESS_PATIENCE_S)
     assert "managed" not in [group.group_id for group in listed.valid]

@@ -10,8 +10,8 @@ from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupTopicPart
 from confluent_kafka.admin import AdminClient, OffsetSpec
 from support.broker_process import BrokerProcess
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
-TIMEOUT_S = 30.0
 RECORDS = 100
 READINGS = 300
 
@@ -25,7 +25,7 @@ def fill(broker: BrokerProcess, topic: str, count: int) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap})
     for number in range(count):
         producer.produce(topic, b"%d" % number, partition=0)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def consumer(broker: BrokerProcess, group: str, **config: object) -> Consumer:
@@ -35,14 +35,14 @@ def consumer(broker: BrokerProcess, group: str, **config: object) -> Consumer:
 
 def end(admin: AdminClient, topic: str) -> int:
     partition = TopicPartition(topic, 0)
-    offset: int = admin.list_offsets({partition: OffsetSpec.latest()})[partition].result(TIMEOUT_S).offset
+    offset: int = admin.list_offsets({partition: OffsetSpec.latest()})[partition].result(PROCESS_PATIENCE_S).offset
     return offset
 
 
 def lag(admin: AdminClient, group: str, topic: str) -> int:
     """Reads the commit before the end offset, so concurrent writes can't make the lag negative."""
     wanted = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0)])
-    committed = admin.list_consumer_group_offsets([wanted])[group].result(TIMEOUT_S).topic_partitions[0].offset
+    committed = admin.list_consumer_group_offsets([wanted])[group].result(PROCESS_PATIENCE_S).topic_partitions[0].offset
     return end(admin, topic) - max(committed, 0)
 
 
@@ -58,9 +58,9 @@ def test_an_empty_group_keeps_its_lag(broker: BrokerProcess, admin: AdminClient)
     member.commit(offsets=[TopicPartition(topic, 0, 10)], asynchronous=False)
     member.close()
     (described,) = admin.describe_consumer_groups(["left"]).values()
-    assert described.result(TIMEOUT_S).state is ConsumerGroupState.EMPTY
+    assert described.result(PROCESS_PATIENCE_S).state is ConsumerGroupState.EMPTY
     assert lag(admin, "left", topic) == RECORDS - 10
-    assert "left" in [group.group_id for group in admin.list_consumer_groups().result(TIMEOUT_S).valid]
+    assert "left" in [group.group_id for group in admin.list_consumer_groups().result(PROCESS_PATIENCE_S).valid]
 
 
 def test_the_lag_of_an_active_group_is_never_negative_and_ends_at_0(broker: BrokerProcess, admin: AdminClient) -> None:
@@ -86,10 +86,10 @@ def test_the_lag_of_an_active_group_is_never_negative_and_ends_at_0(broker: Brok
             readings = [lag(admin, "works", topic) for _ in range(READINGS)]
         finally:
             is_over.set()
-            writer.exception(TIMEOUT_S)
+            writer.exception(PROCESS_PATIENCE_S)
             is_all_written.set()
-        writer.result(TIMEOUT_S)
-        reader.result(TIMEOUT_S)
+        writer.result(PROCESS_PATIENCE_S)
+        reader.result(PROCESS_PATIENCE_S)
     assert min(readings) >= 0
     assert max(readings) > 0, "there was something to read"
     assert lag(admin, "works", topic) == 0

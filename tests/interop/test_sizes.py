@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from kafka import KafkaAdminClient
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
+from support.broker_process import BrokerProcess, StartBroker
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 pytestmark = pytest.mark.slow
 
@@ -25,7 +26,7 @@ def fill(broker: BrokerProcess, topic: str, size_bytes: int) -> None:
     for _ in range(size_bytes // len(VALUE) + 1):
         producer.produce(topic, VALUE, partition=0)
         producer.poll(0)
-    assert producer.flush(PATIENCE_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def on_disk(broker: BrokerProcess, topic: str) -> dict[int, list[int]]:
@@ -78,7 +79,7 @@ def test_retention_by_size_works_with_segments_of_any_size(
     configs = {"retention_bytes": str(MIB), "walrus_segment_entries": "1000000"}
     topic = make_topic(broker, **configs, **({"segment_bytes": segment_bytes} if segment_bytes else {}))
     fill(broker, topic, 5 * MIB)
-    deadline = time.monotonic() + CHECK_S + PATIENCE_S
+    deadline = time.monotonic() + CHECK_S + PROCESS_PATIENCE_S
     while sum(segments := on_disk(broker, topic)[0]) > MIB + max(segments):
         assert time.monotonic() < deadline, f"segments of {segments} bytes"
         time.sleep(0.05)

@@ -15,6 +15,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.broker_process import BrokerProcess, free_address, installed_command
 from support.raw_client import RawClient
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
@@ -25,7 +26,6 @@ FIRST_ANSWER_WITH_PARTITIONS_S = 1.5
 IDLE_WITH_PARTITIONS_MB = 100
 LENIENCE = 3
 STARTS = 5
-PATIENCE_S = 30.0
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
@@ -40,7 +40,7 @@ def first_answer_s(broker: BrokerProcess, address: str) -> float:
                 assert client.ask(MetadataRequest(topics=[]), 8).brokers
                 return cpu_s(broker.pid)
         except ConnectionError:
-            assert time.monotonic() < began + PATIENCE_S, broker.log_text()
+            assert time.monotonic() < began + PROCESS_PATIENCE_S, broker.log_text()
             time.sleep(0.001)
 
 
@@ -73,8 +73,8 @@ def test_a_thousand_empty_partitions_cost_little(tmp_path: Path) -> None:
     address = free_address()
     broker = BrokerProcess(tmp_path, {"listen": address}, installed_command()).start()
     admin = AdminClient({"bootstrap.servers": address})
-    for future in admin.create_topics([NewTopic("wide", PARTITIONS, 1)], request_timeout=PATIENCE_S).values():
-        future.result(PATIENCE_S)
+    for future in admin.create_topics([NewTopic("wide", PARTITIONS, 1)], request_timeout=PROCESS_PATIENCE_S).values():
+        future.result(PROCESS_PATIENCE_S)
     assert broker.stop() == 0
     answer_s, memory_mb = measure(broker, address)
     assert answer_s <= LENIENCE * FIRST_ANSWER_WITH_PARTITIONS_S

@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
+from support.broker_process import BrokerProcess, StartBroker
 from support.raw_client import RawClient, produce_request
 from support.topics import make_topic
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -60,7 +61,7 @@ def traced_syncs(broker: BrokerProcess, topic: str, out: Path) -> int:
     assert b"attached" in tracer.stderr.readline()
     produce_on_all_connections(broker.bootstrap, topic)
     tracer.terminate()
-    tracer.wait(PATIENCE_S)
+    tracer.wait(PROCESS_PATIENCE_S)
     rows = [line.split() for line in out.read_text().splitlines()]
     return sum(int(row[CALLS_COLUMN]) for row in rows if row[-1] in ("fdatasync", "fsync"))
 
@@ -105,7 +106,7 @@ def test_a_topics_flush_settings_decide_when_it_is_synced(
     topic = make_topic(broker, walrus_segment_entries="1000000", **configs)
     before = broker.metric("walrus_fsyncs_total")
     produce_on_all_connections(broker.bootstrap, topic)
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while (syncs := broker.metric("walrus_fsyncs_total") - before) < least:
         assert time.monotonic() < deadline
     assert syncs <= most, f"{syncs} syncs"
@@ -116,7 +117,7 @@ def test_an_interval_syncs_a_few_times_for_many_appends(start_broker: StartBroke
     topic = make_topic(broker, walrus_segment_entries="1000000")
     before = broker.metric("walrus_fsyncs_total")
     produce_on_all_connections(broker.bootstrap, topic)
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while broker.metric("walrus_fsyncs_total") == before:
         assert time.monotonic() < deadline
     assert broker.metric("walrus_fsyncs_total") - before < CONNECTIONS * REQUESTS_EACH / 4

@@ -8,9 +8,10 @@ from typing import NamedTuple
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import PATIENCE_S, BrokerProcess, StartBroker
+from support.broker_process import BrokerProcess, StartBroker
 from support.confluent import end_offset, produce
 from support.samples import Sample
+from support.waiting import PROCESS_PATIENCE_S
 
 
 class Life(NamedTuple):
@@ -38,11 +39,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 def make(admin: AdminClient) -> None:
     config = {"walrus.segment.entries": "5"}
-    admin.create_topics([NewTopic(TOPIC, 1, 1, config=config)])[TOPIC].result(PATIENCE_S)
+    admin.create_topics([NewTopic(TOPIC, 1, 1, config=config)])[TOPIC].result(PROCESS_PATIENCE_S)
 
 
 def delete(admin: AdminClient) -> None:
-    admin.delete_topics([TOPIC])[TOPIC].result(PATIENCE_S)
+    admin.delete_topics([TOPIC])[TOPIC].result(PROCESS_PATIENCE_S)
 
 
 def read(bootstrap: str) -> list[bytes | None]:
@@ -52,7 +53,7 @@ def read(bootstrap: str) -> list[bytes | None]:
     )
     consumer.assign([TopicPartition(TOPIC, 0, OFFSET_BEGINNING)])
     found = []
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     while time.monotonic() < deadline:
         message = consumer.poll(1.0)
         if message is None:

@@ -12,8 +12,9 @@ from collections.abc import Iterator
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
 from support.pages import snippets
-from support.prometheus import BOARDS, DEPLOY, PATIENCE_S, Prometheus, running_prometheus
+from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
 from support.shop import SETTINGS, open_shop
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin, Producer
 
@@ -75,7 +76,7 @@ def prometheus(nodes: ClusterOfProcesses, tmp_path_factory: pytest.TempPathFacto
 @pytest.mark.parametrize("name", ["cluster", "topics", "clients", "node"])
 def test_every_query_of_every_panel_has_data(prometheus: Prometheus, name: str) -> None:
     variables = prometheus.variables(BOARDS[name])
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PROCESS_PATIENCE_S
     for panel in BOARDS[name]["panels"]:
         while not all(prometheus.panel(panel, variables, range(int(time.time()) - 60, int(time.time())))):
             assert time.monotonic() < deadline, f"{panel['title']} has no data"

@@ -9,14 +9,13 @@ import time
 from functools import partial
 
 import pytest
-from support.waiting import until
+from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.runtime import background as background_module
 from walrusmq.runtime.background import Background, FairThreads
 from walrusmq.segments.removals import Removals
 
 GREEDY, ANOTHER = (1, 1), (1, 2)
-PATIENCE_S = 30
 
 
 def broken() -> None:
@@ -83,11 +82,11 @@ async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
 async def test_a_busy_client_does_not_block_others() -> None:
     threads, gate, outcomes = FairThreads("test", 2), threading.Event(), asyncio.Queue[object]()
     for _ in range(5):
-        threads.run(GREEDY, partial(gate.wait, PATIENCE_S), outcomes.put_nowait)
+        threads.run(GREEDY, partial(gate.wait, PROCESS_PATIENCE_S), outcomes.put_nowait)
     threads.run(ANOTHER, lambda: "quick", outcomes.put_nowait)
-    assert await asyncio.wait_for(outcomes.get(), PATIENCE_S) == "quick"
+    assert await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) == "quick"
     gate.set()
-    assert [await asyncio.wait_for(outcomes.get(), PATIENCE_S) for _ in range(5)] == [True] * 5
+    assert [await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) for _ in range(5)] == [True] * 5
     threads.stop()
 
 
@@ -98,9 +97,9 @@ async def test_the_client_with_the_least_thread_time_goes_next(
     threads, outcomes = FairThreads("test", 1), asyncio.Queue[object]()
     for _ in range(3):
         threads.run(GREEDY, partial(time.sleep, 0.01), outcomes.put_nowait)
-    assert await asyncio.wait_for(outcomes.get(), PATIENCE_S) is None
+    assert await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) is None
     threads.run(ANOTHER, lambda: "quick", outcomes.put_nowait)
-    assert [await asyncio.wait_for(outcomes.get(), PATIENCE_S) for _ in range(3)] == [None, "quick", None]
+    assert [await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) for _ in range(3)] == [None, "quick", None]
     threads.stop()
 
 
@@ -108,6 +107,6 @@ async def test_an_exception_on_a_shared_thread_is_delivered_and_later_work_still
     threads, outcomes = FairThreads("test", 1), asyncio.Queue[object]()
     for work in (broken, lambda: "done"):
         threads.run(GREEDY, work, outcomes.put_nowait)
-    assert isinstance(await asyncio.wait_for(outcomes.get(), PATIENCE_S), OSError)
-    assert await asyncio.wait_for(outcomes.get(), PATIENCE_S) == "done"
+    assert isinstance(await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S), OSError)
+    assert await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) == "done"
     threads.stop()

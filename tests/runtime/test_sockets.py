@@ -7,7 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node, until
+from support.embedded import Wire, running_node
+from support.waiting import until
 
 from walrusmq.runtime.address import is_loopback
 from walrusmq.runtime.sockets import UNPACED, farthest, is_wildcard, reachable, send_unpaced

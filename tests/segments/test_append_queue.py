@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.appends import PATIENCE_S, offset, refusal, send, send_batch
+from support.appends import offset, refusal, send, send_batch
 from support.crash_disk import CrashDisk
 from support.segment_stores import (
     NOW_MS,
@@ -24,7 +24,7 @@ from support.segment_stores import (
     roll,
     values,
 )
-from support.waiting import until
+from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.protocol.errors import (
     CorruptMessage,
@@ -60,7 +60,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     unpack = append_queue.prepared
 
     def held(*arguments: object) -> memoryview:
-        assert gate.wait(PATIENCE_S)
+        assert gate.wait(PROCESS_PATIENCE_S)
         return unpack(*arguments)  # type: ignore[arg-type]
 
     monkeypatch.setattr(append_queue, "prepared", held)
@@ -307,7 +307,7 @@ async def test_a_stop_appends_what_it_can_and_refuses_the_rest(tmp_path: Path, g
     assert isinstance(await refusal(waits_for_a_segment), NotLeaderOrFollower)
     assert not stopping.done()
     gate.set()
-    await asyncio.wait_for(stopping, PATIENCE_S)
+    await asyncio.wait_for(stopping, PROCESS_PATIENCE_S)
     assert [await offset(each) for each in sent] == [0, 1, 2]
     store = a_store(tmp_path, disk)
     again = a_partition(store, image)

@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 
 from support.segment_stores import NOW_MS, batch
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.store import SegmentStore
-
-PATIENCE_S = 30
 
 
 def send(
@@ -46,12 +45,12 @@ def send_batch(
 
 async def offset(outcome: asyncio.Future[Appended | KafkaError]) -> int:
     """Where the batch was appended."""
-    appended = await asyncio.wait_for(outcome, PATIENCE_S)
+    appended = await asyncio.wait_for(outcome, PROCESS_PATIENCE_S)
     assert isinstance(appended, Appended), appended
     return appended.base_offset
 
 
 async def refusal(outcome: asyncio.Future[Appended | KafkaError]) -> KafkaError:
-    error = await asyncio.wait_for(outcome, PATIENCE_S)
+    error = await asyncio.wait_for(outcome, PROCESS_PATIENCE_S)
     assert isinstance(error, KafkaError), error
     return error

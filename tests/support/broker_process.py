@@ -18,9 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from support.forked_command import ForkedCommand
+from support.waiting import PROCESS_PATIENCE_S
 
-#: The timeout for every wait. Startup takes a fraction of a second.
-PATIENCE_S = 30.0
 POLL_S = 0.002
 ADDRESSES = ("listen", "internal_listen", "http_listen")
 #: Below the ephemeral port range, so that a restarted broker finds its ports still free.
@@ -123,7 +122,7 @@ class BrokerProcess:
     def wait_ready(self) -> None:
         """Wait until the ready file exists."""
         assert self._process is not None
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + PROCESS_PATIENCE_S
         while not (facts := self._ready_facts()):
             assert self._process.poll() is None, f"the broker ended at its start:\n{self.log_text()}"
             assert time.monotonic() < deadline, f"the broker isn't ready:\n{self.log_text()}"
@@ -147,13 +146,13 @@ class BrokerProcess:
         """Send SIGKILL."""
         process = self._taken()
         process.kill()
-        process.wait(PATIENCE_S)
+        process.wait(PROCESS_PATIENCE_S)
 
     def stop(self) -> int:
         """Send SIGTERM and return the exit status."""
         process = self._taken()
         process.send_signal(signal.SIGTERM)
-        return process.wait(PATIENCE_S)
+        return process.wait(PROCESS_PATIENCE_S)
 
     def terminate(self) -> None:
         """Send SIGTERM without waiting for the process to exit."""
@@ -162,7 +161,7 @@ class BrokerProcess:
 
     def wait_ended(self) -> int:
         """Wait for the process to exit and return its status."""
-        return self._taken().wait(PATIENCE_S)
+        return self._taken().wait(PROCESS_PATIENCE_S)
 
     def _taken(self) -> subprocess.Popen[bytes] | ForkedCommand:
         assert self._process is not None, "not up"
@@ -199,7 +198,7 @@ class BrokerProcess:
 
     def page(self, path: str) -> str:
         """The body of a page on the HTTP port."""
-        with urllib.request.urlopen(f"http://{self.http}{path}", timeout=PATIENCE_S) as answer:
+        with urllib.request.urlopen(f"http://{self.http}{path}", timeout=PROCESS_PATIENCE_S) as answer:
             return str(answer.read().decode())
 
     def metric(self, name: str, **labels: str) -> float:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -18,7 +17,6 @@ from walrusmq.protocol.messages.describe_quorum import (
     RequestedTopic,
 )
 
-PATIENCE_S = 30.0
 #: Settings for nodes that clients can reach only through a gateway: nothing listens at the address that they advertise.
 GATEWAY_ONLY = {"gateway.listen": "127.0.0.1:0", "advertised.listener": "127.0.0.1:1"}
 
@@ -104,12 +102,3 @@ def cluster(
         yield processes
     finally:
         processes.stop()
-
-
-def eventually(condition: Callable[[], bool], patience_s: float = PATIENCE_S) -> float:
-    """Wait until the condition holds, and return how many seconds that took."""
-    began = time.monotonic()
-    while not condition():
-        assert time.monotonic() < began + patience_s, "it didn't come to that in time"
-        time.sleep(0.05)
-    return time.monotonic() - began

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
@@ -16,8 +18,6 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records.batch import Record, encode_batch
-
-PATIENCE_S = 15.0
 
 
 def settings(folder: Path, **given: Any) -> Settings:
@@ -37,13 +37,6 @@ async def running_node(folder: Path, *, files: Any = None, clock: Any = None, **
         yield node
     finally:
         await node.stop()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Poll until the condition holds."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
 
 
 class Wire:

@@ -9,7 +9,8 @@ from typing import Any
 from unittest.mock import patch
 
 from support.broker_process import free_address
-from support.embedded import PATIENCE_S, Wire, batch_of, produce, running_node, until
+from support.embedded import Wire, batch_of, produce, running_node
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.cluster.multi_node import MultiNode
 from walrusmq.broker.node import Node

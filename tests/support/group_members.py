@@ -6,7 +6,8 @@ import struct
 from dataclasses import dataclass
 from typing import Any
 
-from support.embedded import Wire, until
+from support.embedded import Wire
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest

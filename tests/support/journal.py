@@ -14,7 +14,6 @@ from walrusmq.protocol.errors import InvalidRequest
 from walrusmq.runtime.files import Files
 
 FOLDER = "/data/metadata"
-PATIENCE_S = 20.0
 
 
 class Journal:

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from support.embedded import PATIENCE_S
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 

@@ -21,9 +21,10 @@ from typing import Any
 
 from support import frequent_snapshots
 from support.broker_process import BrokerProcess
-from support.embedded import PATIENCE_S, Wire, create_topic, produce
+from support.embedded import Wire, create_topic, produce
 from support.reading import only_partition, read_compacted
 from support.released_folders import BROKER, RELEASES, TOPIC, contents, when_ready
+from support.waiting import PATIENCE_S
 
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic

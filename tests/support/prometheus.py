@@ -15,11 +15,11 @@ from typing import Any
 
 import httpx
 from support.broker_process import free_address
-from support.clusters import eventually
+from support.waiting import eventually
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 BOARDS = {path.stem: json.loads(path.read_text()) for path in sorted((DEPLOY / "grafana/dashboards").glob("*.json"))}
-PATIENCE_S = 60.0
+FIRST_DATA_S = 60.0
 SHIPPED_INTERVAL_S = 15
 
 Series = dict[str, Any]
@@ -43,7 +43,7 @@ class Prometheus:
 
     def wait_for(self, query: str) -> None:
         """Wait until a query has data."""
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + FIRST_DATA_S
         while not self.query(query):
             assert time.monotonic() < deadline, f"no data for {query}"
             time.sleep(0.25)
@@ -93,13 +93,13 @@ def running_prometheus(
     address = free_address()
     with (
         (folder / "log").open("wb") as log,
-        httpx.Client(base_url=f"http://{address}", timeout=PATIENCE_S, trust_env=False) as client,
+        httpx.Client(base_url=f"http://{address}", timeout=FIRST_DATA_S, trust_env=False) as client,
     ):
         flags = f"--config.file={config}", f"--storage.tsdb.path={folder}/data", f"--web.listen-address={address}"
         process = subprocess.Popen(["prometheus", *flags], stdout=log, stderr=log)
         try:
             prometheus = Prometheus(client)
-            eventually(prometheus.is_ready, PATIENCE_S)
+            eventually(prometheus.is_ready, FIRST_DATA_S)
             yield prometheus
         finally:
             process.kill()

@@ -12,8 +12,9 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-from support.embedded import PATIENCE_S, Wire, fetch
+from support.embedded import Wire, fetch
 from support.reading import only_partition
+from support.waiting import PATIENCE_S
 
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.list_groups import ListGroupsRequest

@@ -5,7 +5,8 @@ from __future__ import annotations
 import itertools
 
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.broker_process import PATIENCE_S, BrokerProcess
+from support.broker_process import BrokerProcess
+from support.waiting import PROCESS_PATIENCE_S
 
 SEGMENT_ENTRIES = 100
 
@@ -18,6 +19,6 @@ def make_topic(broker: BrokerProcess, partitions: int = 1, **configs: str) -> st
     config = {"walrus.segment.entries": str(SEGMENT_ENTRIES)}
     config |= {key.replace("_", "."): value for key, value in configs.items()}
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    futures = admin.create_topics([NewTopic(name, partitions, 1, config=config)], request_timeout=PATIENCE_S)
-    futures[name].result(PATIENCE_S)
+    futures = admin.create_topics([NewTopic(name, partitions, 1, config=config)], request_timeout=PROCESS_PATIENCE_S)
+    futures[name].result(PROCESS_PATIENCE_S)
     return name

@@ -22,13 +22,12 @@ from freezegun import freeze_time
 from kafka import KafkaProducer
 from support.broker_process import free_port
 from support.leftovers import Belongings
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.client import BrokerError
 from walrusmq.testing import Broker, Record
-
-TIMEOUT_S = 15.0
 
 
 def produce(broker: Broker, topic: str, *values: str) -> None:
@@ -36,7 +35,7 @@ def produce(broker: Broker, topic: str, *values: str) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
     for value in values:
         producer.produce(topic, value)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 async def produce_and_consume(broker: Broker) -> None:
@@ -46,7 +45,7 @@ async def produce_and_consume(broker: Broker) -> None:
     async with AIOKafkaConsumer(
         "greetings", bootstrap_servers=broker.bootstrap_servers, auto_offset_reset="earliest"
     ) as consumer:
-        assert (await asyncio.wait_for(consumer.getone(), TIMEOUT_S)).value == b"hello"
+        assert (await asyncio.wait_for(consumer.getone(), PATIENCE_S)).value == b"hello"
 
 
 def values(broker: Broker, topic: str) -> list[bytes | None]:
@@ -120,7 +119,7 @@ def test_long_polls_time_out_while_time_is_frozen() -> None:
             {"bootstrap.servers": broker.bootstrap_servers, "group.id": "none", "enable.partition.eof": True}
         )
         consumer.assign([TopicPartition("greetings", 0, 1)])
-        message = consumer.poll(TIMEOUT_S)
+        message = consumer.poll(PATIENCE_S)
         consumer.close()
     assert message is not None
     assert message.error().code() == KafkaError._PARTITION_EOF
@@ -235,7 +234,7 @@ def test_a_cancelled_start_leaves_nothing_behind(tmp_path: Path, monkeypatch: py
 
     async def scenario() -> None:
         starting = asyncio.create_task(Broker().__aenter__())
-        assert await asyncio.to_thread(is_half_started.wait, TIMEOUT_S)
+        assert await asyncio.to_thread(is_half_started.wait, PATIENCE_S)
         starting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await starting

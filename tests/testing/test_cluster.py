@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import Consumer, Producer
 from support.broker_process import free_port
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.testing import Cluster
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_S = 30.0
 PARTITIONS = 3
 
 
@@ -20,7 +20,7 @@ def produce(cluster: Cluster, *values: str) -> None:
     for partition in range(PARTITIONS):
         for value in values:
             producer.produce("orders", value, partition=partition)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def test_records_are_found_whichever_node_leads_their_partition() -> None:
@@ -42,7 +42,7 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
         consumer.subscribe(["orders"])
         for number, broker in enumerate(cluster.brokers):
             produce(cluster, str(number))
-            found = [consumer.poll(TIMEOUT_S) for _ in range(PARTITIONS)]
+            found = [consumer.poll(PROCESS_PATIENCE_S) for _ in range(PARTITIONS)]
             assert [each and each.value() for each in found] == [str(number).encode()] * PARTITIONS
             broker.kill()
             broker.restart()

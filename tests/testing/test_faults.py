@@ -13,12 +13,11 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
+from support.waiting import PATIENCE_S
 
 from walrusmq.testing import Broker
 
 pytestmark = pytest.mark.slow
-
-TIMEOUT_S = 20.0
 
 
 def delivered(broker: Broker, value: str = "hello", **config: Any) -> KafkaError | None:
@@ -26,7 +25,7 @@ def delivered(broker: Broker, value: str = "hello", **config: Any) -> KafkaError
     errors: list[KafkaError | None] = []
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "retry.backoff.ms": 10, **config})
     producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     (error,) = errors
     return error
 
@@ -58,7 +57,7 @@ def test_a_producer_waits_for_a_topic_that_has_no_leader_yet(walrus: Broker) -> 
 def test_kafka_python_also_recovers_from_a_retriable_error(walrus: Broker) -> None:
     fault = walrus.fail("Produce", error="NOT_ENOUGH_REPLICAS")
     producer = KafkaProducer(bootstrap_servers=walrus.bootstrap_servers, retry_backoff_ms=10)
-    assert producer.send("orders", b"hello").get(TIMEOUT_S).offset == 0
+    assert producer.send("orders", b"hello").get(PATIENCE_S).offset == 0
     producer.close()
     assert fault.used == 1
 
@@ -128,7 +127,7 @@ async def test_aiokafka_recovers_from_fetch_faults(walrus: Broker) -> None:
     async with AIOKafkaConsumer(
         "orders", bootstrap_servers=walrus.bootstrap_servers, auto_offset_reset="earliest", retry_backoff_ms=10
     ) as consumer:
-        assert (await asyncio.wait_for(consumer.getone(), TIMEOUT_S)).value == b"hello"
+        assert (await asyncio.wait_for(consumer.getone(), PATIENCE_S)).value == b"hello"
     assert [fault.used for fault in faults] == [1, 1, 1]
 
 
@@ -155,7 +154,7 @@ def test_a_consumer_recovers_from_errors_while_joining_a_group(walrus: Broker, r
         }
     )
     consumer.subscribe(["orders"])
-    message = consumer.poll(TIMEOUT_S)
+    message = consumer.poll(PATIENCE_S)
     assert message is not None
     assert (message.error(), message.value()) == (None, b"hello")
     consumer.close()
@@ -166,8 +165,8 @@ def test_an_admin_client_gets_the_injected_error(walrus: Broker) -> None:
     walrus.fail("CreateTopics", error="POLICY_VIOLATION")
     admin = AdminClient({"bootstrap.servers": walrus.bootstrap_servers})
     with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
-        admin.create_topics([NewTopic("orders", 1)])["orders"].result(TIMEOUT_S)
-    assert "orders" not in admin.list_topics(timeout=TIMEOUT_S).topics
+        admin.create_topics([NewTopic("orders", 1)])["orders"].result(PATIENCE_S)
+    assert "orders" not in admin.list_topics(timeout=PATIENCE_S).topics
 
 
 def test_clients_wait_while_the_broker_is_paused(walrus: Broker) -> None:
@@ -179,17 +178,17 @@ def test_clients_wait_while_the_broker_is_paused(walrus: Broker) -> None:
     with pytest.raises(RuntimeError, match="paused"):
         walrus.records("orders")
     walrus.resume()
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     assert values(walrus) == [b"hello"]
 
 
 def test_a_client_keeps_working_after_a_restart(walrus: Broker) -> None:
     producer = Producer({"bootstrap.servers": walrus.bootstrap_servers, "reconnect.backoff.ms": 10})
     producer.produce("orders", "before")
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     walrus.restart()
     producer.produce("orders", "after")
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     assert values(walrus) == [b"before", b"after"]
 
 
@@ -198,14 +197,14 @@ def test_a_killed_broker_keeps_its_acknowledged_records(walrus: Broker) -> None:
         {"bootstrap.servers": walrus.bootstrap_servers, "reconnect.backoff.ms": 10, "enable.idempotence": True}
     )
     producer.produce("orders", "before")
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     walrus.kill()
     producer.produce("orders", "after")
     assert producer.flush(0.1) == 1
     with pytest.raises(RuntimeError, match=r"was killed: call restart\(\) first"):
         walrus.records("orders")
     walrus.restart()
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     assert values(walrus) == [b"before", b"after"]
 
 

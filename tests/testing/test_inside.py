@@ -13,10 +13,10 @@ import pytest
 from aiokafka import AIOKafkaConsumer
 from confluent_kafka import Consumer, Producer
 from support.chains import sealed_of
+from support.waiting import PATIENCE_S
 
 from walrusmq.testing import Broker, Record
 
-TIMEOUT_S = 20.0
 RESETS = 20
 
 
@@ -24,7 +24,7 @@ def produce(broker: Broker, topic: str, *records: tuple[str | None, str]) -> Non
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
     for key, value in records:
         producer.produce(topic, value, key=key)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
 
 
 def values(broker: Broker, topic: str) -> list[bytes | None]:
@@ -37,7 +37,7 @@ def consumer(broker: Broker, group: str = "billing") -> Iterator[Consumer]:
     config = {"bootstrap.servers": broker.bootstrap_servers, "group.id": group, "auto.offset.reset": "earliest"}
     member = Consumer({**config, "enable.auto.commit": False, "heartbeat.interval.ms": 100})
     member.subscribe(["orders"])
-    assert member.poll(TIMEOUT_S) is not None
+    assert member.poll(PATIENCE_S) is not None
     yield member
     member.close()
 
@@ -71,9 +71,9 @@ def test_a_consumer_rejoins_after_an_expired_session_or_a_rebalance(walrus: Brok
             walrus.expire_session(before)
         else:
             walrus.rebalance("billing")
-        walrus.wait_for(lambda: member.poll(0.01) is None and revoked.is_set(), timeout=TIMEOUT_S)
+        walrus.wait_for(lambda: member.poll(0.01) is None and revoked.is_set(), timeout=PATIENCE_S)
         walrus.wait_for(
-            lambda: member.poll(0.01) is None and walrus.groups["billing"].state == "Stable", timeout=TIMEOUT_S
+            lambda: member.poll(0.01) is None and walrus.groups["billing"].state == "Stable", timeout=PATIENCE_S
         )
         (after,) = walrus.groups["billing"].members
         assert (after.id == before.id) is (disturb == "rebalance")
@@ -114,7 +114,7 @@ async def test_a_coroutine_waits_in_a_thread(walrus: Broker) -> None:
     async with AIOKafkaConsumer(
         "orders", bootstrap_servers=walrus.bootstrap_servers, group_id="billing", auto_offset_reset="earliest"
     ) as member:
-        await asyncio.wait_for(member.getone(), TIMEOUT_S)
+        await asyncio.wait_for(member.getone(), PATIENCE_S)
         await member.commit()
         await asyncio.to_thread(walrus.wait_for, lambda: walrus.lag("billing") == 0)
     with pytest.raises(AssertionError, match=r"in a coroutine, await wait_for_async"):
@@ -158,7 +158,7 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
         producer = Producer({"bootstrap.servers": shared.bootstrap_servers, "enable.idempotence": True})
         for test in range(RESETS):
             producer.produce("orders", str(test))
-            assert producer.flush(TIMEOUT_S) == 0
+            assert producer.flush(PATIENCE_S) == 0
             assert values(shared, "orders") == [str(test).encode()]
             shared.fail("OffsetFetch", error="UNKNOWN_SERVER_ERROR")
             shared.reset()

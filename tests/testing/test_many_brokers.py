@@ -18,13 +18,13 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, Producer
 from kafka import KafkaConsumer, KafkaProducer
 from support.leftovers import Belongings
+from support.waiting import PATIENCE_S
 
 from walrusmq.testing import Broker
 
 TESTS = 500
 SENT = [b"1", b"2", b"3"]
 GROUPS = ("billing", "shipping")
-TIMEOUT_S = 20.0
 MAX_CPU_S = 0.1
 """The limit for starting and stopping a broker. It is CPU time, since the machine may be busy."""
 
@@ -33,13 +33,13 @@ def with_confluent_kafka(bootstrap: str, topic: str) -> None:
     producer = Producer({"bootstrap.servers": bootstrap})
     for value in SENT:
         producer.produce(topic, value)
-    assert producer.flush(TIMEOUT_S) == 0
+    assert producer.flush(PATIENCE_S) == 0
     for group in GROUPS:
         consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
         consumer.subscribe([topic])
         found: list[bytes | None] = []
         while len(found) < len(SENT):
-            message = consumer.poll(TIMEOUT_S)
+            message = consumer.poll(PATIENCE_S)
             assert message is not None
             assert message.error() is None
             found.append(message.value())
@@ -58,7 +58,7 @@ def with_kafka_python(bootstrap: str, topic: str) -> None:
             bootstrap_servers=bootstrap,
             group_id=group,
             auto_offset_reset="earliest",
-            consumer_timeout_ms=TIMEOUT_S * 1000,
+            consumer_timeout_ms=PATIENCE_S * 1000,
         )
         assert [next(consumer).value for _ in SENT] == SENT
         consumer.close()
@@ -72,7 +72,7 @@ async def exchange(bootstrap: str, topic: str) -> None:
         async with AIOKafkaConsumer(
             topic, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest"
         ) as consumer:
-            assert [(await asyncio.wait_for(consumer.getone(), TIMEOUT_S)).value for _ in SENT] == SENT
+            assert [(await asyncio.wait_for(consumer.getone(), PATIENCE_S)).value for _ in SENT] == SENT
 
 
 def with_aiokafka(bootstrap: str, topic: str) -> None:

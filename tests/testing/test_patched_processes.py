@@ -15,10 +15,10 @@ import pytest
 import time_machine
 from confluent_kafka import Consumer, Producer
 from freezegun import freeze_time
+from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.testing import Broker, Cluster, broker_thread
 
-TIMEOUT_S = 30
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
 CLOCKS = {
     "freezegun, past": partial(freeze_time, PAST),
@@ -43,7 +43,7 @@ def test_brokers_go_by_the_real_clock(clock: str) -> None:
             broker.create_topic("orders", cleanup_policy="compact,delete")
             producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
             producer.produce("orders", b"1", key=b"a")
-            assert producer.flush(TIMEOUT_S) == 0
+            assert producer.flush(PROCESS_PATIENCE_S) == 0
             broker.send("orders", b"2", key=b"b")
             broker.apply_retention()
             assert [0 <= each.timestamp - began_ms < 120_000 for each in broker.records("orders")] == [True, True]
@@ -60,11 +60,11 @@ def test_a_jump_of_the_clock_ends_no_lease_and_no_session() -> None:
         config = {"bootstrap.servers": cluster.bootstrap_servers, "group.id": "g", "auto.offset.reset": "earliest"}
         consumer = Consumer(config)
         consumer.subscribe(["orders"])
-        assert consumer.poll(TIMEOUT_S).value() == b"1"
+        assert consumer.poll(PROCESS_PATIENCE_S).value() == b"1"
         members = cluster.groups["g"].members
         frozen.move_to(FUTURE)
         cluster.send("orders", b"2")
-        assert consumer.poll(TIMEOUT_S).value() == b"2"
+        assert consumer.poll(PROCESS_PATIENCE_S).value() == b"2"
         assert cluster.groups["g"].members == members
         consumer.close()
 
@@ -129,7 +129,7 @@ with Broker() as broker, Cluster(nodes=1) as cluster:
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_holds_neither_the_port_nor_the_folder() -> None:
     forks = multiprocessing.get_context("fork")
-    meeting = forks.Barrier(2, timeout=TIMEOUT_S)
+    meeting = forks.Barrier(2, timeout=PROCESS_PATIENCE_S)
     with Broker() as broker:
         child = forks.Process(target=lambda: (meeting.wait(), meeting.wait()), daemon=True)
         child.start()
@@ -166,7 +166,7 @@ def test_no_call_waits_for_ever_for_a_stuck_broker(call: str, monkeypatch: pytes
     may_go_on = threading.Event()
 
     async def stick() -> None:
-        may_go_on.wait(TIMEOUT_S)
+        may_go_on.wait(PROCESS_PATIENCE_S)
 
     with Broker() as broker:
         thread = broker._thread

@@ -9,7 +9,7 @@ from walrusmq.broker.cluster.liveness import MAX_WAITING, NEVER_S, Dead, NodeSes
 
 LEASE_S = 3.0
 MARGIN_S = 0.5
-PATIENCE_S = LEASE_S + MARGIN_S
+DEAD_AFTER_S = LEASE_S + MARGIN_S
 INCARNATION = 10
 
 
@@ -96,16 +96,16 @@ def test_waiting_heartbeats_are_bounded() -> None:
 def test_only_a_silent_node_is_declared_dead_and_only_once() -> None:
     watch = watch_of(1, 2)
     watch.heard(2, INCARNATION, 3.0, None)
-    assert watch.tick(PATIENCE_S - 0.01) == []
-    assert watch.tick(PATIENCE_S) == [Dead(1, INCARNATION)]
-    assert watch.tick(PATIENCE_S + 1) == []
-    assert watch.tick(3.0 + PATIENCE_S) == [Dead(2, INCARNATION)]
+    assert watch.tick(DEAD_AFTER_S - 0.01) == []
+    assert watch.tick(DEAD_AFTER_S) == [Dead(1, INCARNATION)]
+    assert watch.tick(DEAD_AFTER_S + 1) == []
+    assert watch.tick(3.0 + DEAD_AFTER_S) == [Dead(2, INCARNATION)]
 
 
 def test_heartbeats_are_not_confirmed_while_a_node_is_being_declared_dead() -> None:
     watch = watch_of(1)
     assert watch.heard(1, INCARNATION, 0.5, "waits") is None
-    assert watch.tick(0.5 + PATIENCE_S) == [Dead(1, INCARNATION)]
+    assert watch.tick(0.5 + DEAD_AFTER_S) == [Dead(1, INCARNATION)]
     assert watch.confirmed(9.0) == []
     assert watch.heard(1, INCARNATION, 9.0, None) is Refusal.STALE_INCARNATION
     watch.not_ended(Dead(1, INCARNATION))
@@ -118,8 +118,8 @@ def test_a_new_controller_gives_every_node_a_full_session() -> None:
     watch.deposed()
     assert watch.tick(100.0) == []
     watch.elected(100.0)
-    assert watch.tick(100.0 + PATIENCE_S - 0.01) == []
-    assert watch.tick(100.0 + PATIENCE_S) == [Dead(1, INCARNATION)]
+    assert watch.tick(100.0 + DEAD_AFTER_S - 0.01) == []
+    assert watch.tick(100.0 + DEAD_AFTER_S) == [Dead(1, INCARNATION)]
 
 
 def test_a_deposed_controller_confirms_no_heartbeats() -> None:
@@ -134,9 +134,9 @@ def test_a_restarted_node_is_unaffected_by_the_end_of_its_previous_incarnation()
     watch = watch_of(1)
     watch.registered(1, INCARNATION + 5, 3.4)
     watch.ended(1, INCARNATION)
-    assert watch.tick(PATIENCE_S) == []
+    assert watch.tick(DEAD_AFTER_S) == []
     assert watch.heard(1, INCARNATION, 4.0, None) is Refusal.STALE_INCARNATION
-    assert watch.tick(3.4 + PATIENCE_S) == [Dead(1, INCARNATION + 5)]
+    assert watch.tick(3.4 + DEAD_AFTER_S) == [Dead(1, INCARNATION + 5)]
     watch.ended(1, INCARNATION + 5)
     assert watch.heard(1, INCARNATION + 5, 9.0, None) is Refusal.NOT_REGISTERED
 
@@ -145,10 +145,10 @@ def test_a_snapshot_replaces_all_sessions() -> None:
     watch = watch_of(1, 2)
     watch.restore([(2, 20), (3, 30)], 1.0)
     assert watch.heard(1, INCARNATION, 1.0, None) is Refusal.NOT_REGISTERED
-    assert watch.tick(1.0 + PATIENCE_S) == [Dead(2, 20), Dead(3, 30)]
+    assert watch.tick(1.0 + DEAD_AFTER_S) == [Dead(2, 20), Dead(3, 30)]
 
 
-DRIFT = MARGIN_S / PATIENCE_S * 0.9
+DRIFT = MARGIN_S / DEAD_AFTER_S * 0.9
 """Leases only work if the clocks drift apart by less than the margin during a session."""
 
 
@@ -189,7 +189,7 @@ def test_a_session_is_never_valid_after_the_node_is_declared_dead(
             events.append((now + there, number, "hear"))
             if not answer_is_lost:
                 events.append((now + there + back, number, "answer"))
-    events += [(tick * 0.1, len(beats), "tick") for tick in range(int((now + 2 * PATIENCE_S) * 10))]
+    events += [(tick * 0.1, len(beats), "tick") for tick in range(int((now + 2 * DEAD_AFTER_S) * 10))]
     sent = {}
     heard_by: dict[int, int] = {}
     for at, number, kind in sorted(events):

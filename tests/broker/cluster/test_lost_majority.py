@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 from support.broker_process import free_address
-from support.embedded import PATIENCE_S, Wire, batch_of, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import three_nodes, voters
 from support.reading import only_partition
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.lost_majority import NotRecoverable, StoppedMember

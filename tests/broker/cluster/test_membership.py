@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.cluster import membership
 from walrusmq.broker.cluster.membership import Membership
@@ -22,7 +23,6 @@ NO_CONTROLLER = JoinClusterResponse(error_code=ErrorCode.NOT_CONTROLLER)
 ASK_TWO = JoinClusterResponse(
     error_code=ErrorCode.NOT_CONTROLLER, controller_id=2, members=[Member(node_id=2, host="two", port=2)]
 )
-PATIENCE_S = 10.0
 
 
 class FakeNode:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import running_node, until
+from support.embedded import running_node
 from support.embedded_clusters import members, three_nodes
+from support.waiting import until
 
 from walrusmq.broker.cluster.admission import MAX_NODE_ID
 from walrusmq.broker.cluster.errors import JoinRefused

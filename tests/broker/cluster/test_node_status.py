@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, until
+from support.embedded import Wire
 from support.embedded_clusters import members, others, three_nodes
+from support.waiting import until
 
 from walrusmq.broker.cluster.node_status import Described
 from walrusmq.broker.metadata.commands import UnregisterNode

@@ -6,8 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, until
+from support.embedded import Wire, create_topic
 from support.embedded_clusters import others, three_nodes
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.consensus.transport.hello import Peer

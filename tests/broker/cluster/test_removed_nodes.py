@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from support.broker_process import free_address
-from support.embedded import Wire, running_node, until
+from support.embedded import Wire, running_node
 from support.embedded_clusters import members, three_nodes, voters
+from support.waiting import until
 
 from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.errors import RemovedFromCluster

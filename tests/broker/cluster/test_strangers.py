@@ -8,8 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import running_node, until
+from support.embedded import running_node
 from support.raw_peers import RawDialer
+from support.waiting import until
 
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, encode_command
 from walrusmq.broker.node import Node

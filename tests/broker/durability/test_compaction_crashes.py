@@ -15,9 +15,10 @@ from pathlib import Path
 import pytest
 from support.compacted import CompactedModel
 from support.crash_disk import CrashDisk
-from support.embedded import PATIENCE_S, Wire, create_topic, produce, settings
+from support.embedded import Wire, create_topic, produce, settings
 from support.reading import only_partition, read_compacted
 from support.seeds import seeds
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import KafkaError

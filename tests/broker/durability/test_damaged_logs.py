@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 import pytest_asyncio
-from support.embedded import PATIENCE_S, Wire, create_topic, fetch, until
+from support.embedded import Wire, create_topic, fetch
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import Found, found_in, only_partition
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError

@@ -23,7 +23,6 @@ from walrusmq.protocol.errors import KafkaError
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_S = 60.0
 MAX_THOUSAND_TOPICS_S = 1.0
 
 

@@ -14,9 +14,10 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.embedded import PATIENCE_S, Wire, batch_of, create_topic, produce, settings
+from support.embedded import Wire, batch_of, create_topic, produce, settings
 from support.reading import only_partition, read_all
 from support.seeds import seeds
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers

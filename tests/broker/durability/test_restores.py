@@ -11,9 +11,10 @@ from typing import NamedTuple
 
 import pytest
 from support.chains import no_rollover
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings, until
+from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.embedded_clusters import put, roll, three_nodes
 from support.reading import only_partition, read_compacted
+from support.waiting import until
 
 from walrusmq.broker.metadata.commands import RegisterNode, UnregisterNode
 from walrusmq.broker.node import Node

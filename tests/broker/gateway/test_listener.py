@@ -11,11 +11,12 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, batch_of, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import leading, put, three_nodes
 from support.live_events import get
 from support.random_requests import ROUTES, RandomRequests
 from support.reading import found_in, only_partition
+from support.waiting import until
 
 from walrusmq.broker.gateway import upstreams
 from walrusmq.broker.gateway.listener import FORWARDED, Gateway

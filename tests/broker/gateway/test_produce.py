@@ -7,8 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.embedded import batch_of, produce, until
+from support.embedded import batch_of, produce
 from support.reading import only_partition
+from support.waiting import until
 
 from walrusmq.broker.gateway import produce as gateway
 from walrusmq.broker.gateway.lanes import Lanes

@@ -9,8 +9,9 @@ from contextlib import AsyncExitStack, contextmanager
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, create_topic, until
+from support.embedded import Wire, create_topic
 from support.embedded_clusters import put, three_nodes
+from support.waiting import until
 
 from walrusmq.broker.gateway import response_memory
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest

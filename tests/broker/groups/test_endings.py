@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member, sync_request
+from support.waiting import until
 
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.protocol.errors import ErrorCode

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.clocks import MovedClock
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.group_members import (
     commit,
     commit_request,
@@ -20,6 +20,7 @@ from support.group_members import (
     stable_member,
     subscription,
 )
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity

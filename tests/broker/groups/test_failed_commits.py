@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.group_members import (
     commit,
     commit_request,
@@ -19,6 +19,7 @@ from support.group_members import (
     make_coordinator,
     sync_request,
 )
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.group_members import (
     StaticMember,
     commit,
@@ -19,6 +19,7 @@ from support.group_members import (
     stable_member,
     sync_request,
 )
+from support.waiting import until
 
 from walrusmq.broker.groups import coordinator as coordinator_module
 from walrusmq.broker.groups.offsets import CommittedOffset

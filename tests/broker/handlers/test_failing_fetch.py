@@ -6,9 +6,10 @@ from contextlib import asynccontextmanager
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import found_in, only_partition
+from support.waiting import until
 
 from walrusmq.broker.handlers import fetch_errors
 from walrusmq.protocol.error_codes import ErrorCode

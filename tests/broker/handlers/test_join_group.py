@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, running_node, until
+from support.embedded import Wire, running_node
 from support.group_members import join_request, make_coordinator, stable_member
+from support.waiting import until
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity

@@ -13,7 +13,7 @@ import pytest
 from support.clocks import MovedClock
 from support.embedded import Wire, create_topic, fetch, produce, running_node
 from support.reading import only_partition, read_all
-from support.waiting import until
+from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
@@ -31,7 +31,6 @@ NOW_MS = 1_700_000_000_000
 VERSION = 12
 VERSIONS_WITH_NAMES = range(3, 13)
 FIRST_VERSION_WITH_RECORD_ERRORS = 8
-PATIENCE_S = 30
 
 
 @asynccontextmanager
@@ -76,7 +75,7 @@ def gate(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     work = append_queue.prepared
 
     def held(*arguments: Any) -> memoryview:
-        assert gate.wait(PATIENCE_S)
+        assert gate.wait(PROCESS_PATIENCE_S)
         return work(*arguments)
 
     monkeypatch.setattr(append_queue, "prepared", held)
@@ -231,7 +230,7 @@ async def test_a_request_can_time_out_during_recompression(tmp_path: Path, gate:
         started = time.monotonic()
         part = await put(wire, "t", keyed(b"a"), timeout_ms=50)
         assert part.error_code == ErrorCode.REQUEST_TIMED_OUT
-        assert time.monotonic() - started < PATIENCE_S
+        assert time.monotonic() - started < PROCESS_PATIENCE_S
         gate.set()
         assert (await put(wire, "t", keyed(b"b"))).error_code == 0
 

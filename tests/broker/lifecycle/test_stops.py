@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 from support.counted_work import CountedFiles
 from support.crash_disk import CrashDisk
-from support.embedded import PATIENCE_S, Wire, batch_of, create_topic, produce, running_node, settings, until
+from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.embedded_clusters import others, three_nodes
 from support.reading import only_partition, read_all
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse

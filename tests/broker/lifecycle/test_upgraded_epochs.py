@@ -6,8 +6,9 @@ import json
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.reading import only_partition
+from support.waiting import until
 
 from walrusmq.broker.data_folder import LATER_NAMES
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, DeleteTopic

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.waiting import until
 
 from walrusmq.broker.handlers import fetch_sessions
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions, PartitionKey, WantedPartition

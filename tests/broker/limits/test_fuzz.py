@@ -28,7 +28,7 @@ LAST = struct.pack(">ihh4sh", 10, 18, 0, LAST_CORRELATION_ID, -1)
 MAX_ANSWER_BYTES = 1 << 24
 LINES_OF_A_LIFE = 10
 MAX_LINE_LENGTH = 500
-PATIENCE_S = 5.0
+ANSWER_S = 5.0
 IMPATIENCE_S = 0.1
 """A mutated fetch may wait for minutes, so its client gives up early."""
 MAX_GROWTH_MB = 32
@@ -136,7 +136,7 @@ class Attacker:
 
     def _connect(self) -> socket.socket:
         if self._connection is None:
-            self._connection = socket.create_connection(self._address, PATIENCE_S)
+            self._connection = socket.create_connection(self._address, ANSWER_S)
             self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_AT_CLOSE)
             self._connection.settimeout(IMPATIENCE_S)
             self._stream = self._connection.makefile("rb")

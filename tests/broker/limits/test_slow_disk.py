@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import only_partition, read_all
+from support.waiting import until
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
+from support.waiting import until
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node

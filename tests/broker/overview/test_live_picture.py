@@ -6,9 +6,10 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import watching
+from support.waiting import until
 
 from walrusmq.broker.overview import live_picture
 from walrusmq.broker.overview.cluster_activity import ClusterActivity

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 from support.broker_process import installed_command
 from support.browser import CHROMIUM, browser_page
-from support.clusters import cluster, eventually
+from support.clusters import cluster
+from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer
 

@@ -10,9 +10,10 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from support.embedded import Wire, create_topic, produce, running_node, until
+from support.embedded import Wire, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import only_partition, read_compacted
+from support.waiting import until
 
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -6,9 +6,10 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, until
+from support.embedded import Wire, batch_of, create_topic
 from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
+from support.waiting import until
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, rollovers

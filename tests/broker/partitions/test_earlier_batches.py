@@ -6,9 +6,10 @@ from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, until
+from support.embedded import Wire, batch_of, create_topic, produce
 from support.embedded_clusters import roll, three_nodes
 from support.reading import only_partition
+from support.waiting import until
 
 from walrusmq.broker.partitions import earlier_batches, hand_overs
 from walrusmq.consensus.transport.errors import PeerUnreachable

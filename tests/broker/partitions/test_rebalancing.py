@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.runtime.files import OsFiles

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 from support.chains import sealed_of
-from support.embedded import Wire, create_topic, produce, running_node, until
+from support.embedded import Wire, create_topic, produce, running_node
 from support.embedded_clusters import leading, roll, three_nodes
 from support.reading import only_partition, read_compacted
+from support.waiting import until
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch

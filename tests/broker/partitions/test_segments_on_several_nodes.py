@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, create_topic, running_node, until
+from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
+from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node

@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.reading import only_partition, read_all
+from support.waiting import until
 
 from walrusmq.broker.server.response_writer import HAS_SENDFILE
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest

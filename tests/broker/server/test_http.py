@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.monitoring.endpoints import endpoints
 from walrusmq.broker.server import http
@@ -28,7 +29,6 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 
 pytestmark = pytest.mark.timeout(PATIENCE_S)
 
-PATIENCE_S = 10.0
 GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
 

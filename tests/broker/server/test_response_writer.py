@@ -6,8 +6,9 @@ import shutil
 import ssl
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.reading import found_in, only_partition
+from support.waiting import until
 
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.response_writer import JOINED_BYTES

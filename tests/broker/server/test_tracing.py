@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from support.clocks import StoppedClock
 from support.crash_disk import CrashDisk
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, until
+from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.live_events import get
+from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.server.dispatcher import Dispatcher

@@ -7,11 +7,10 @@ import socket
 import struct
 
 import pytest
+from support.waiting import PATIENCE_S
 
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framed_connection import FramedConnection
-
-PATIENCE_S = 10
 
 
 class Plain(FramedConnection):
