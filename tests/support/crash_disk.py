@@ -23,9 +23,9 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from walrusmq.runtime.files import Buffer, OsFiles
+from support.sectors import Sectors
 
-SECTOR_BYTES = 512
+from walrusmq.runtime.files import Buffer, OsFiles
 
 
 class PowerIsOff(OSError):
@@ -35,37 +35,7 @@ class PowerIsOff(OSError):
         super().__init__(errno.EIO, "the power is off")
 
 
-class _Inode:
-    """A file's content on the medium, and which sectors of the cached one (the real file) differ from it."""
-
-    def __init__(self) -> None:
-        self.stable = bytearray()
-        self.dirty: set[int] = set()
-
-    def touch(self, start: int, end: int) -> None:
-        if end > start:
-            self.dirty.update(range(start // SECTOR_BYTES, (end - 1) // SECTOR_BYTES + 1))
-
-    def keep(self, cached: bytes, sectors: set[int], size: int) -> None:
-        for sector in sorted(sectors):
-            start = sector * SECTOR_BYTES
-            piece = cached[start : start + SECTOR_BYTES]
-            self.stable.extend(bytes(max(0, start - len(self.stable))))
-            self.stable[start : start + len(piece)] = piece
-        del self.stable[size:]
-        self.stable.extend(bytes(size - len(self.stable)))
-        self.dirty.clear()
-
-    def lose_some(self, cached: bytes, chance: random.Random) -> None:
-        """Persist some of the unsynced sectors. The file gets its old size, its new size or one in between."""
-        low, high = sorted((len(self.stable), len(cached)))
-        between = [start for start in (sector * SECTOR_BYTES for sector in self.dirty) if low < start < high]
-        size = chance.choice(sorted({low, high, *between, chance.randint(low, high)}))
-        likelihood = chance.choice([0.0, 0.5, 1.0])
-        self.keep(cached, {sector for sector in sorted(self.dirty) if chance.random() < likelihood}, size)
-
-
-class _Folder(_Inode):
+class _Folder(Sectors):
     """A folder has no content of its own: its names are entries."""
 
 
@@ -87,9 +57,9 @@ class CrashDisk(OsFiles):
         self._lock = threading.RLock()
         self._was_off = False
         self._gates: dict[str, threading.Event] = {}
-        self._live: dict[str, _Inode] = {}
-        self._stable: dict[str, _Inode] = {}
-        self._inodes: dict[int, _Inode] = {}
+        self._live: dict[str, Sectors] = {}
+        self._stable: dict[str, Sectors] = {}
+        self._inodes: dict[int, Sectors] = {}
         self._paths: dict[int, str] = {}
 
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
@@ -147,7 +117,7 @@ class CrashDisk(OsFiles):
             self._enter("open", path, changes=is_new)
             fd = super().open(path, create=create)
             if is_new:
-                self._live[path] = _Inode()
+                self._live[path] = Sectors()
             elif path not in self._live:
                 self._adopt(path)
             self._inodes[fd] = self._live[path]
@@ -194,7 +164,7 @@ class CrashDisk(OsFiles):
                 if not self._was_off:
                     inode.lose_some(self._read_all(fd), self.chance)  # the lost sectors now count as clean
                 raise
-            inode.keep(self._read_all(fd), inode.dirty, os.fstat(fd).st_size)
+            inode.sync(self._read_all(fd))
 
     def ftruncate(self, fd: int, size: int, /) -> None:  # type: ignore[override]
         with self._lock:
@@ -293,7 +263,7 @@ class CrashDisk(OsFiles):
         if gate is not None:
             gate.wait()
 
-    def _write(self, fd: int, inode: _Inode, data: Buffer, position: int) -> int:
+    def _write(self, fd: int, inode: Sectors, data: Buffer, position: int) -> int:
         size = os.fstat(fd).st_size
         written = os.pwrite(fd, data, position)
         inode.touch(min(size, position), position + written)
@@ -307,10 +277,10 @@ class CrashDisk(OsFiles):
 
     def _adopt(self, path: str) -> None:
         """Track a file that already existed. All of it counts as synced."""
-        inode = self._live[path] = self._stable[path] = _Inode()
+        inode = self._live[path] = self._stable[path] = Sectors()
         inode.stable[:] = Path(path).read_bytes()
 
-    def _cached(self, inode: _Inode) -> bytes:
+    def _cached(self, inode: Sectors) -> bytes:
         for path, live in self._live.items():
             if live is inode:
                 return Path(path).read_bytes()

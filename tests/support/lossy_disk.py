@@ -14,7 +14,8 @@ import random
 import threading
 from collections.abc import Callable
 
-SECTOR_BYTES = 512
+from support.sectors import Sectors
+
 Buffer = bytes | bytearray | memoryview
 
 
@@ -22,47 +23,18 @@ class PowerLoss(BaseException):
     """The machine stops in the middle of a call to the disk."""
 
 
-class Inode:
-    """A file's cached content, its content on disk, and the sectors that differ."""
+class Inode(Sectors):
+    """A file whose cached content is in memory too."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.cached = bytearray()
-        self.stable = bytearray()
-        self.dirty: set[int] = set()
 
     def write(self, data: Buffer, position: int) -> None:
         if position > len(self.cached):
             self.cached.extend(bytes(position - len(self.cached)))
         self.cached[position : position + len(data)] = data
-        self.dirty.update(range(position // SECTOR_BYTES, (position + len(data) - 1) // SECTOR_BYTES + 1))
-
-    def sync(self) -> None:
-        self._keep(self.dirty, len(self.cached))
-        self.dirty.clear()
-
-    def write_back_some(self, chance: random.Random) -> None:
-        """Write back some dirty sectors, as the OS may at any time. This only shows after an unsynced truncation."""
-        sectors = {sector for sector in sorted(self.dirty) if chance.random() < 0.5}
-        self._keep(sectors, max(len(self.stable), len(self.cached)))
-        self.dirty -= sectors
-
-    def lose_some(self, chance: random.Random) -> None:
-        """Simulate a failed sync or a crash: persist some of the dirty sectors, and perhaps the new size."""
-        low, high = sorted((len(self.stable), len(self.cached)))
-        sizes = {low, high, *(start for start in (s * SECTOR_BYTES for s in self.dirty) if low < start < high)}
-        size = chance.choice(sorted(sizes))
-        self._keep({sector for sector in sorted(self.dirty) if chance.random() < 0.5}, size)
-        self.dirty.clear()
-
-    def _keep(self, sectors: set[int], size: int) -> None:
-        for sector in sectors:
-            start = sector * SECTOR_BYTES
-            piece = self.cached[start : start + SECTOR_BYTES]
-            if len(self.stable) < start:
-                self.stable.extend(bytes(start - len(self.stable)))
-            self.stable[start : start + len(piece)] = piece
-        del self.stable[size:]
-        self.stable.extend(bytes(size - len(self.stable)))
+        self.touch(position, position + len(data))
 
 
 class LossyDisk:
@@ -100,7 +72,7 @@ class LossyDisk:
             if self.chance.random() < 0.5:
                 self._set_stable_name(path)
         for inode in {id(inode): inode for inode in self._stable_names.values()}.values():
-            inode.lose_some(self.chance)
+            inode.lose_some(inode.cached, self.chance)
             inode.cached = bytearray(inode.stable)
         self.names = dict(self._stable_names)
         self.open_files.clear()
@@ -152,17 +124,18 @@ class LossyDisk:
 
     def fdatasync(self, fd: int, /) -> None:
         with self._lock:
+            inode = self.open_files[fd]
             try:
                 self._enter("fdatasync")
             except OSError:
-                self.open_files[fd].lose_some(self.chance)
+                inode.lose_some(inode.cached, self.chance)
                 raise
-            self.open_files[fd].sync()
+            inode.sync(inode.cached)
 
     def ftruncate(self, fd: int, size: int, /) -> None:
         with self._call("ftruncate"):
             inode = self.open_files[fd]
-            inode.write_back_some(self.chance)
+            inode.write_back_some(inode.cached, self.chance)
             if self.free_space is not None:
                 self.free_space += max(0, len(inode.cached) - size)
             del inode.cached[size:]
