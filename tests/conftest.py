@@ -9,6 +9,7 @@ import math
 import os
 import random
 import signal
+import socket
 import sys
 from collections import defaultdict
 from collections.abc import Generator, Iterator
@@ -72,6 +73,20 @@ def no_slow_writes_by_chance() -> Iterator[None]:
         patch.setattr("walrusmq.segments.slow_writes.SLOW_WRITE_S", math.inf)
         patch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", math.inf)
         yield
+
+
+@pytest.fixture
+def unknown_host(monkeypatch: pytest.MonkeyPatch) -> str:
+    """A name that this process fails to resolve, without asking a name server."""
+    name, resolve = "no-such-host.invalid", socket.getaddrinfo
+
+    def getaddrinfo(host, *arguments, **named):
+        if host == name:
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return resolve(host, *arguments, **named)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    return name
 
 
 @pytest.fixture

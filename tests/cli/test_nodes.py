@@ -104,14 +104,14 @@ def test_brokers_without_details_are_still_listed(
     ]
 
 
-def test_each_unreachable_address_is_reported(capsys: pytest.CaptureFixture[str]) -> None:
+def test_each_unreachable_address_is_reported(capsys: pytest.CaptureFixture[str], unknown_host: str) -> None:
     nowhere = free_address()
-    assert main(["nodes", "--bootstrap", f"{nowhere},no-such-host.invalid"]) == 1
+    assert main(["nodes", "--bootstrap", f"{nowhere},{unknown_host}"]) == 1
     out, err = capsys.readouterr()
     assert out == ""
     assert err.count("\n") == 1
     assert f"{nowhere}: nothing listens there" in err
-    assert "no-such-host.invalid:9092: " in err
+    assert f"{unknown_host}:9092: " in err
 
 
 @pytest.mark.parametrize("address", ["", ":", "host:", "host:x", "host:0", "host:65536", ","])

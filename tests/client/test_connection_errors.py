@@ -57,10 +57,10 @@ def api_versions() -> bytes:
     return len(body).to_bytes(4, "big") + body
 
 
-async def test_a_name_that_does_not_exist() -> None:
-    error = await refusal("no-such-host.invalid:9092")
+async def test_a_name_that_does_not_exist(unknown_host: str) -> None:
+    error = await refusal(f"{unknown_host}:9092")
     assert error.reason == ConnectError.NAME
-    assert str(error) == "no-such-host.invalid:9092: the host name can't be resolved; check its spelling and DNS"
+    assert str(error) == f"{unknown_host}:9092: the host name can't be resolved; check its spelling and DNS"
 
 
 @pytest.mark.parametrize("host", ["a..invalid", "a" * 64 + ".invalid"])

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from support.embedded import Wire, running_node
@@ -27,9 +29,10 @@ def test_a_wildcard_becomes_the_address_that_routes_to_the_peer() -> None:
     assert reachable(("0.0.0.0", 9093), ("127.0.0.1", 1)) == ("127.0.0.1", 9093)
 
 
-def test_a_wildcard_is_kept_if_there_is_no_route() -> None:
+def test_a_wildcard_is_kept_if_there_is_no_route(monkeypatch: pytest.MonkeyPatch) -> None:
     assert reachable(("0.0.0.0", 9093), None) == ("0.0.0.0", 9093)
-    assert reachable(("0.0.0.0", 9093), ("no such host.", 1)) == ("0.0.0.0", 9093)
+    monkeypatch.setattr(socket.socket, "connect", Mock(side_effect=OSError(errno.ENETUNREACH, "no route")))
+    assert reachable(("0.0.0.0", 9093), ("127.0.0.1", 1)) == ("0.0.0.0", 9093)
 
 
 def test_a_remote_peer_is_preferred_to_a_local_one() -> None:
