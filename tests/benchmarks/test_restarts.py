@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
-from support.timing import assert_faster_than
+from support.waiting import PROCESS_PATIENCE_S
 
 from benchmarks.restarts import rolling_restart
 
@@ -15,5 +13,7 @@ LONGEST_S = 10
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_a_rolling_restart_loses_nothing_and_leaves_nobody_stuck(tmp_path: Path) -> None:
-    assert_faster_than(LONGEST_S, lambda _: max(rolling_restart(0.3).values()) / 1000, tmp_path)
+@pytest.mark.parametrize("longest_s", [PROCESS_PATIENCE_S, pytest.param(LONGEST_S, marks=pytest.mark.soak)])
+def test_a_rolling_restart_loses_nothing_and_leaves_nobody_stuck(longest_s: float) -> None:
+    """The benchmark raises if a record is lost or never read."""
+    assert max(rolling_restart(0.3).values()) / 1000 < longest_s

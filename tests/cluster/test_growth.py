@@ -13,8 +13,7 @@ from support.clusters import ClusterOfProcesses, cluster
 from support.frequent_snapshots import COMMAND
 from support.metadata_callers import Callers
 from support.raw_client import RawClient
-from support.timing import assert_faster_than
-from support.waiting import PROCESS_PATIENCE_S, eventually
+from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually
 
 from walrusmq.protocol.messages.create_topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
@@ -158,5 +157,10 @@ def longest_gap_s(folder: Path) -> float:
     return gap_s
 
 
-def test_nodes_join_and_leave_under_load_and_no_command_waits_longer_than_an_election(tmp_path: Path) -> None:
-    assert_faster_than(ELECTION_S + MARGIN_S, longest_gap_s, tmp_path)
+def test_nodes_join_and_leave_under_load(tmp_path: Path) -> None:
+    assert longest_gap_s(tmp_path) < PATIENCE_S
+
+
+@pytest.mark.soak
+def test_no_command_waits_longer_than_an_election_while_nodes_join_and_leave(tmp_path: Path) -> None:
+    assert longest_gap_s(tmp_path) < ELECTION_S + MARGIN_S

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
 from support.metadata_callers import Callers
-from support.timing import assert_faster_than
-from support.waiting import eventually
+from support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
 
@@ -49,8 +48,13 @@ def longest_gap_in_a_rolling_restart_s(folder: Path) -> float:
     return max(gaps_s)
 
 
+def test_no_metadata_command_fails_in_a_rolling_restart(tmp_path: Path) -> None:
+    assert longest_gap_in_a_rolling_restart_s(tmp_path) < PATIENCE_S
+
+
+@pytest.mark.soak
 def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
-    assert_faster_than(SHORTEST_ELECTION_S, longest_gap_in_a_rolling_restart_s, tmp_path)
+    assert longest_gap_in_a_rolling_restart_s(tmp_path) < SHORTEST_ELECTION_S
 
 
 def test_the_other_nodes_know_immediately_when_a_node_stops(tmp_path: Path) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
@@ -11,8 +9,6 @@ from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measure
 from support.broker_process import BrokerProcess, StartBroker
 from support.waiting import PROCESS_PATIENCE_S
 
-FIRST_RECORD_S = 0.5
-TRIES = 20
 INTERNAL_TOPIC = "__consumer_offsets"
 
 
@@ -35,25 +31,8 @@ def test_the_first_group_of_a_new_node_reads_without_delay(
     assert replicas == {1}
 
 
-def read_first(bootstrap: str, topic: str, group: str) -> float:
-    """Seconds from subscribing to the first record."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
-    started = time.monotonic()
-    consumer.subscribe([topic])
-    message = consumer.poll(PROCESS_PATIENCE_S)
-    took_s = time.monotonic() - started
-    assert message is not None
-    assert message.error() is None
-    consumer.close()
-    return took_s
-
-
-def test_there_is_no_initial_rebalance_delay(broker: BrokerProcess, topic: str) -> None:
+def test_there_is_no_initial_rebalance_delay(broker: BrokerProcess) -> None:
     """Kafka's default is to wait three seconds."""
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    producer.produce(topic, b"one")
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-    assert any(read_first(broker.bootstrap, topic, f"group-{number}") < FIRST_RECORD_S for number in range(TRIES))
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     (node,) = admin.list_topics(timeout=PROCESS_PATIENCE_S).brokers
     resource = ConfigResource(ConfigResource.Type.BROKER, str(node))

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 from support.embedded import Wire, running_node
 from support.group_members import join_request, make_coordinator, stable_member
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
+from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
 
@@ -73,3 +76,29 @@ async def test_a_member_id_begins_with_the_clients_name(tmp_path: Path, instance
         await make_coordinator(wire)
         answer = await wire.ask(join_request("g", group_instance_id=instance_id), 9)
         assert answer.member_id.startswith(start)
+
+
+@pytest.mark.parametrize(
+    ("given", "state"),
+    [({}, "CompletingRebalance"), ({"group_initial_rebalance_delay_ms": 60_000}, "PreparingRebalance")],
+)
+async def test_the_first_member_waits_for_others_only_if_a_delay_is_set(
+    tmp_path: Path, given: dict, state: str
+) -> None:
+    """The first state that anybody sees tells whether the group waits, however slow the machine is."""
+    protocols = [JoinGroupRequestProtocol(name="range", metadata=b"")]
+    request = JoinGroupRequest(
+        group_id="g",
+        session_timeout_ms=60_000,
+        rebalance_timeout_ms=60_000,
+        member_id="",
+        protocol_type="consumer",
+        protocols=protocols,
+    )
+    async with running_node(tmp_path, **given) as node, await Wire.to(node) as wire, await Wire.to(node) as member:
+        await make_coordinator(wire)
+        member.send(request, 3)
+        async with asyncio.timeout(PATIENCE_S):
+            while not (group := (await wire.ask(DescribeGroupsRequest(groups=["g"]), 0)).groups[0]).members:
+                pass
+        assert group.group_state == state

@@ -10,6 +10,7 @@ import struct
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
+from statistics import median
 from time import thread_time
 from typing import Any
 
@@ -39,8 +40,8 @@ PARTITIONS = 500
 #: The most that one request can create, since the topic counts too.
 MOST_PARTITIONS = MAX_RECORDS_PER_REQUEST - 1
 LONG_BATCH_BYTES = 64_000_000
-#: Other processes can slow down one attempt, even in thread CPU time.
-TRIES = 10
+#: Each is judged by its median: the first run also loads the handler and compiles its codecs.
+RUNS = 3
 PORTS = ["listen_address", pytest.param("gateway_address", marks=pytest.mark.soak)]
 
 
@@ -75,14 +76,9 @@ def _no_garbage_collection() -> Iterator[None]:
     gc.enable()
 
 
-async def tries_s(attempt: Callable[[], Awaitable[Any]]) -> list[float]:
-    """The longest turn of each try, up to the first that is short enough."""
-    times_s = []
-    for _ in range(TRIES):
-        times_s.append(await longest_turn_s(attempt()))
-        if times_s[-1] <= LONGEST_TURN_S:
-            break
-    return times_s
+async def usual_turn_s(asking: Callable[[], Awaitable[Any]]) -> float:
+    """The median of the longest turns of several runs."""
+    return median([await longest_turn_s(asking()) for _ in range(RUNS)])
 
 
 async def longest_turn_s(asking: Awaitable[Any]) -> float:
@@ -106,7 +102,7 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None
                 api = API_BY_KEY[key]
                 for array, request in requests.of(key, api.max_version):
                     frame = wire.frame(request, api.max_version)
-                    longest_s = min(await tries_s(partial(asyncio.to_thread, ask, getattr(node, port), frame)))
+                    longest_s = await usual_turn_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
                     if longest_s > LONGEST_TURN_S:
                         too_long[f"{api.name}.{array}"] = round(longest_s * 1000)
         return too_long
@@ -132,12 +128,12 @@ def test_no_request_with_one_long_field_holds_the_event_loop(tmp_path: Path, por
                 "fetch": wire.frame(fetch("t", 0), 12),
                 "join": wire.frame(join, 3),
             }
-            tries = {
-                name: await tries_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
+            longest_s = {
+                name: await usual_turn_s(partial(asyncio.to_thread, ask, getattr(node, port), frame))
                 for name, frame in frames.items()
             }
-            assert node.led.find("t", 0, -1).log_end_offset == len(tries["produce"])
-            return {name: min(times_s) for name, times_s in tries.items()}
+            assert node.led.find("t", 0, -1).log_end_offset == RUNS
+            return longest_s
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         longest_s = runner.run(scenario())
@@ -149,11 +145,11 @@ def test_showing_a_highly_compressed_batch_does_not_block_the_event_loop(tmp_pat
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             await create_topic(wire, "t")
             await wire.ask(produce("t", batch_of(bytes(LONG_BATCH_BYTES), codec=Codec.LZ4)), 9)
-            asking = await tries_s(partial(get, node, "/records?topic=t"))
+            longest_s = await usual_turn_s(partial(get, node, "/records?topic=t"))
             status, _, body = await get(node, "/records?topic=t")
             assert status == 200
             assert len(json.loads(body)) == 1
-            return min(asking)
+            return longest_s
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         assert runner.run(scenario()) <= LONGEST_TURN_S
@@ -163,13 +159,11 @@ def test_creating_and_deleting_the_largest_topic_does_not_block_the_event_loop(t
     async def scenario() -> list[float]:
         async with running_node(tmp_path, fsync="never") as node, await Wire.to(node) as wire:
             created, deleted = [], []
-            for each in range(TRIES):
+            for each in range(RUNS):
                 created.append(await longest_turn_s(create_topic(wire, f"t{each}", MOST_PARTITIONS)))
                 request = DeleteTopicsRequest(topic_names=[f"t{each}"], timeout_ms=10_000)
                 deleted.append(await longest_turn_s(wire.ask(request, 5)))
-                if max(min(created), min(deleted)) <= LONGEST_TURN_S:
-                    break
-            return [min(created), min(deleted)]
+            return [median(created), median(deleted)]
 
     with asyncio.Runner(loop_factory=MeasuredLoop) as runner:
         assert max(runner.run(scenario())) <= LONGEST_TURN_S
@@ -182,8 +176,8 @@ def test_a_large_snapshot_is_saved_and_loaded_in_short_steps() -> None:
         partitions = [NewPartition(assigned=[1])] * MOST_PARTITIONS
         image.apply(2 + each, CreateTopic(topic_id=bytes([each] * 16), name=f"t{each}", partitions=partitions))
     snapshot = image.snapshot()
-    assert any(longest_step_s(image.snapshot_in_steps()) <= LONGEST_TURN_S for _ in range(TRIES))
-    assert any(longest_step_s(ClusterImage().load_in_steps(snapshot)) <= LONGEST_TURN_S for _ in range(TRIES))
+    assert median(longest_step_s(image.snapshot_in_steps()) for _ in range(RUNS)) <= LONGEST_TURN_S
+    assert median(longest_step_s(ClusterImage().load_in_steps(snapshot)) for _ in range(RUNS)) <= LONGEST_TURN_S
 
 
 def longest_step_s(steps: Steps[Any]) -> float:

@@ -18,12 +18,6 @@ const (
 	maxRebalances = 6
 )
 
-// From subscribing to a group's first record.
-const firstRecord = 2 * time.Second
-
-// How many groups may try. A busy machine can slow down one attempt, but rarely all three.
-const firstRecordTries = 3
-
 const (
 	missing     = 1
 	notInClient = 3
@@ -108,18 +102,11 @@ func withCodec(client Client, codec string) {
 }
 
 func first(client Client) {
-	took := firstRecord
-	for tries := 0; tries < firstRecordTries && took >= firstRecord; tries++ {
-		party := newParty(client, 1)
-		party.sends(10)
-		client.Read(party.topic, 0, 10)
-		started := time.Now()
-		party.joins("", false)
-		party.until(func() bool { return len(party.seen) > 0 }, "a record")
-		took = time.Since(started)
-		party.ends()
-	}
-	Require(took < firstRecord, "the first record within %v, not %v", firstRecord, took)
+	party := newParty(client, 1)
+	party.sends(10)
+	party.joins("", false)
+	party.until(func() bool { return len(party.seen) > 0 }, "a record")
+	party.ends()
 }
 
 func groups(client Client) {
