@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 
@@ -89,7 +90,7 @@ def test_a_read_returns_whole_batches_starting_with_the_one_that_holds_the_offse
                         assert partition.read(offset, max_bytes, False) is None
         await store.stop()
 
-    check()
+    asyncio.run(check())
 
 
 @settings(max_examples=25, deadline=None)
@@ -111,7 +112,7 @@ def test_a_consumer_gets_every_record_once_and_in_order(
         assert [record.offset for record in read_all(partition, max_bytes)] == list(range(expected))
         await store.stop()
 
-    check()
+    asyncio.run(check())
 
 
 async def test_consumers_see_nothing_at_or_above_the_high_watermark(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 from pathlib import Path
@@ -140,7 +141,7 @@ def test_damage_beyond_the_durable_data_loses_nothing(
         await crashed.check()
         await crashed.check()
 
-    check()
+    asyncio.run(check())
 
 
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
@@ -158,7 +159,7 @@ def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
                 damage(path, 0, data)
         await crashed.check()
 
-    check()
+    asyncio.run(check())
 
 
 async def test_a_log_cut_at_any_byte_recovers_to_whole_batches(tmp_path: Path) -> None:
