@@ -14,8 +14,6 @@ from walrusmq.client import Consumer
 from walrusmq.testing.contents import Span
 from walrusmq.testing.records import spans_of
 
-pytestmark = pytest.mark.asyncio
-
 
 @pytest.mark.parametrize("new", ["", "de"])
 async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):

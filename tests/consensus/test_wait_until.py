@@ -2,11 +2,9 @@
 
 import asyncio
 
-import pytest
 from support.log_group import LogGroup
 
 
-@pytest.mark.asyncio
 async def test_a_wait_ends_with_its_condition_or_its_timeout_and_leaves_nothing_behind() -> None:
     group = LogGroup()
     log = await group.start(1)
