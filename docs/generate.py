@@ -13,8 +13,8 @@ from pathlib import Path
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.settings import SETTINGS
-from walrusmq.broker.settings.sources import Setting
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, TopicConfig
+from walrusmq.broker.settings.sources import Setting, TopicConfig
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.value_types import Fixed
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT, TOPIC_CONFIGS_WITHOUT_EFFECT
 from walrusmq.metrics.catalogue import CATALOGUE, Metric

@@ -14,7 +14,7 @@ import pytest
 
 from walrusmq.broker.settings.node_settings import SETTINGS
 from walrusmq.broker.settings.settings_file import _ADVICE
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("broker", "consensus", "metrics", "protocol", "segments", "walrusmq")

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.overview.segment_map import records_from
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, inherited_text
+from walrusmq.broker.settings.topic_configs import inherited_text
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.metrics.catalogue import Metric
 from walrusmq.metrics.kafka_names import (
     AT_MIN_ISR,

@@ -1,7 +1,7 @@
 """Settings of nodes and configs of topics. `Settings` holds a node's values, and `SETTINGS` describes each one.
 
-- ``node_settings`` and ``topic_defaults`` have the names, defaults and meanings. ``topic_configs`` has what a single
-  topic can override. Kafka's other settings are accepted, but ``without_effect``.
+- ``node_settings`` and ``topic_defaults`` have the names, defaults and meanings. ``topic_configs`` applies what a
+  single topic overrides. Kafka's other settings are accepted, but ``without_effect``.
 - ``sources`` reads flags and variables, and ``settings_file`` files. ``typed_values`` turns forms such as ``7d`` and
   ``1GB`` into Kafka's plain ones, and ``value_types`` parses those.
 - ``config_rows`` shows them to clients.

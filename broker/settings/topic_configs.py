@@ -1,6 +1,6 @@
-"""The settings that a topic can have, and how they configure its log.
+"""Checks and describes the settings of a topic, and configures its log with them.
 
-Their defaults are in ``topic_defaults``. Kafka's other topic settings are in ``without_effect``.
+They are declared in ``topic_defaults``. Kafka's other topic settings are in ``without_effect``.
 """
 
 from __future__ import annotations
@@ -12,151 +12,14 @@ from typing import Any
 from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synonym, node_synonyms
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import TopicConfig
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
-from walrusmq.broker.settings.value_types import (
-    CODECS,
-    COMPRESSION_TYPE,
-    MAX_INT64,
-    Choice,
-    Decimal,
-    Integer,
-    WordList,
-    invalid_value,
-    missing_codec,
-)
+from walrusmq.broker.settings.value_types import CODECS, COMPRESSION_TYPE, Integer, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig, TimestampType
 
 #: ``flush.messages`` at this value means: sync before each acknowledgement.
 SYNC_EACH_BATCH = 1
-
-
-TOPIC_CONFIGS: dict[str, TopicConfig] = {
-    row.name: row
-    for row in (
-        TopicConfig(
-            "cleanup.policy",
-            WordList("compact", "delete"),
-            "log.cleanup.policy",
-            "What happens to old segments. delete: they are removed according to retention.ms and retention.bytes. "
-            "compact: only the last value of each key stays.",
-        ),
-        TopicConfig(
-            "compression.type",
-            COMPRESSION_TYPE,
-            "compression.type",
-            "The codec that batches are stored and sent in. producer: batches stay as the producer compressed them. "
-            "snappy and zstd need the extra `codecs`.",
-        ),
-        TopicConfig(
-            "delete.retention.ms",
-            Integer(0, MAX_INT64),
-            "log.cleaner.delete.retention.ms",
-            "How many milliseconds a deleted key (a record without a value) stays after compaction, so that consumers "
-            "learn of the deletion.",
-        ),
-        TopicConfig(
-            "file.delete.delay.ms",
-            Integer(0, MAX_INT64),
-            "log.segment.delete.delay.ms",
-            "How many milliseconds the files of a segment stay after it was compacted or removed.",
-        ),
-        TopicConfig(
-            "flush.messages",
-            Integer(1, MAX_INT64),
-            "log.flush.interval.messages",
-            "Sync the log each time it has gained this many records. 1: every acknowledged batch is on disk. If a "
-            "topic sets this or flush.ms, the node's fsync doesn't apply to it.",
-        ),
-        TopicConfig(
-            "flush.ms",
-            Integer(0, MAX_INT64),
-            "log.flush.interval.ms",
-            "Sync the log when its oldest unsynced record is this many milliseconds old. If a topic sets this or "
-            "flush.messages, the node's fsync doesn't apply to it.",
-        ),
-        TopicConfig(
-            "max.compaction.lag.ms",
-            Integer(1, MAX_INT64),
-            "log.cleaner.max.compaction.lag.ms",
-            "The age in milliseconds at which a record is compacted even if little of the log is new.",
-        ),
-        TopicConfig(
-            "max.message.bytes",
-            Integer(0),
-            "message.max.bytes",
-            "The largest record batch in bytes, after compression.",
-        ),
-        TopicConfig(
-            "message.timestamp.after.max.ms",
-            Integer(0, MAX_INT64),
-            "log.message.timestamp.after.max.ms",
-            "How many milliseconds a record's timestamp may be ahead of the node's clock. No effect if "
-            "message.timestamp.type is LogAppendTime.",
-        ),
-        TopicConfig(
-            "message.timestamp.before.max.ms",
-            Integer(0, MAX_INT64),
-            "log.message.timestamp.before.max.ms",
-            "How many milliseconds a record's timestamp may be behind the node's clock. No effect if "
-            "message.timestamp.type is LogAppendTime.",
-        ),
-        TopicConfig(
-            "message.timestamp.type",
-            Choice("CreateTime", "LogAppendTime"),
-            "log.message.timestamp.type",
-            "CreateTime keeps the timestamps of producers. LogAppendTime sets the time of arrival.",
-        ),
-        TopicConfig(
-            "min.cleanable.dirty.ratio",
-            Decimal(1),
-            "log.cleaner.min.cleanable.ratio",
-            "The share of a compacted log that must be new before it is compacted again.",
-        ),
-        TopicConfig(
-            "min.compaction.lag.ms",
-            Integer(0, MAX_INT64),
-            "log.cleaner.min.compaction.lag.ms",
-            "The age in milliseconds below which a record is never compacted.",
-        ),
-        TopicConfig(
-            "retention.bytes",
-            Integer(-MAX_INT64 - 1, MAX_INT64),
-            "log.retention.bytes",
-            "The size in bytes above which a partition loses its oldest sealed segments. -1: no limit.",
-        ),
-        TopicConfig(
-            "retention.ms",
-            Integer(-1, MAX_INT64),
-            "log.retention.ms",
-            "How many milliseconds a sealed segment is kept after its newest record. -1: forever.",
-        ),
-        TopicConfig(
-            "segment.bytes",
-            Integer(1 << 20),
-            "log.segment.bytes",
-            "The size in bytes at which a segment is sealed and the next one opened.",
-        ),
-        TopicConfig(
-            "segment.ms",
-            Integer(1, MAX_INT64),
-            "log.roll.ms",
-            "The age in milliseconds at which a segment is sealed and the next one opened, unless it is empty.",
-        ),
-        TopicConfig(
-            "walrus.segment.entries",
-            Integer(1, MAX_INT64),
-            "max.segment.entries",
-            "The number of records at which a segment is sealed and the next one opened.",
-        ),
-        TopicConfig(
-            "walrus.rotation",
-            Choice("on", "off"),
-            "segment.rotation",
-            "Whether the next segment opens on the next node. Compacted topics stay where they are.",
-        ),
-    )
-}
 
 #: The attribute of `Settings` that applies if the topic doesn't set the config.
 _ATTRIBUTES = {name: SETTINGS[config.node_config or name].attribute for name, config in TOPIC_CONFIGS.items()}

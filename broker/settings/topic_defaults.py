@@ -1,11 +1,11 @@
-"""The default settings of topics. As in Kafka, they are node settings, which a topic's own configs override."""
+"""The settings of topics, with their defaults. As in Kafka, a default is a node setting with a name of its own."""
 
 from __future__ import annotations
 
 import dataclasses
-from typing import Literal
+from typing import Any, Literal
 
-from walrusmq.broker.settings.sources import kafkas, ours
+from walrusmq.broker.settings.sources import TopicConfig, kafkas
 from walrusmq.broker.settings.value_types import (
     AS_PRODUCED,
     COMPRESSION_TYPE,
@@ -13,8 +13,21 @@ from walrusmq.broker.settings.value_types import (
     Choice,
     Decimal,
     Integer,
+    ValueType,
     WordList,
 )
+
+
+def default_of(
+    name: str, value_type: ValueType, default: Any, meaning: str, *, topic_type: ValueType | None = None
+) -> Any:
+    """Declare the topic setting ``name``, and the node setting that is its default and can change at run time.
+
+    ``topic_type`` is for a topic setting whose bounds differ from those of the node setting.
+    """
+    is_kafkas = not name.startswith("walrus.")
+    row = (value_type, default, f"{meaning} Topics: {name}.", is_kafkas, True)
+    return dataclasses.field(default=default, metadata={"row": row, "topic": (name, topic_type or value_type, meaning)})
 
 
 @dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
@@ -28,124 +41,141 @@ class TopicDefaults:
     )
 
     # Records
-    message_max_bytes: int = kafkas(
-        Integer(0),
-        1048588,
-        "The largest record batch, after compression. Topics: max.message.bytes.",
-        is_changeable=True,
+    message_max_bytes: int = default_of(
+        "max.message.bytes", Integer(0), 1048588, "The largest record batch in bytes, after compression."
     )
-    compression_type: str = kafkas(
+    compression_type: str = default_of(
+        "compression.type",
         COMPRESSION_TYPE,
         AS_PRODUCED,
-        "The codec that batches are stored in. producer: the codec that the producer chose. Topics: compression.type.",
-        is_changeable=True,
+        "The codec that batches are stored and sent in. producer: batches stay as the producer compressed them. "
+        "snappy and zstd need the extra `codecs`.",
     )
-    log_message_timestamp_type: Literal["CreateTime", "LogAppendTime"] = kafkas(
+    log_message_timestamp_type: Literal["CreateTime", "LogAppendTime"] = default_of(
+        "message.timestamp.type",
         Choice("CreateTime", "LogAppendTime"),
         "CreateTime",
-        "CreateTime keeps the timestamps of producers, LogAppendTime sets the time of arrival. Topics: "
-        "message.timestamp.type.",
-        is_changeable=True,
+        "CreateTime keeps the timestamps of producers. LogAppendTime sets the time of arrival.",
     )
-    log_message_timestamp_before_max_ms: int = kafkas(
+    log_message_timestamp_before_max_ms: int = default_of(
+        "message.timestamp.before.max.ms",
         Integer(0, MAX_INT64),
         MAX_INT64,
-        "How far a record's timestamp may be in the past. Topics: message.timestamp.before.max.ms.",
-        is_changeable=True,
+        "How many milliseconds a record's timestamp may be behind the node's clock. No effect if "
+        "message.timestamp.type is LogAppendTime.",
     )
-    log_message_timestamp_after_max_ms: int = kafkas(
+    log_message_timestamp_after_max_ms: int = default_of(
+        "message.timestamp.after.max.ms",
         Integer(0, MAX_INT64),
         3_600_000,
-        "How far a record's timestamp may be in the future. Topics: message.timestamp.after.max.ms.",
-        is_changeable=True,
+        "How many milliseconds a record's timestamp may be ahead of the node's clock. No effect if "
+        "message.timestamp.type is LogAppendTime.",
     )
 
     # Segments and retention
-    max_segment_entries: int = ours(
+    max_segment_entries: int = default_of(
+        "walrus.segment.entries",
         Integer(1, MAX_INT64),
         1_000_000,
-        "The number of records at which a segment is sealed. Topics: walrus.segment.entries.",
-        is_changeable=True,
+        "The number of records at which a segment is sealed and the next one opened.",
     )
-    segment_rotation: str = ours(
+    segment_rotation: str = default_of(
+        "walrus.rotation",
         Choice("on", "off"),
         "on",
-        "Whether the next segment opens on the next node, so that load spreads. Topics: walrus.rotation.",
-        is_changeable=True,
+        "Whether the next segment opens on the next node, so that load spreads. Compacted topics stay where they are.",
     )
-    log_segment_bytes: int = kafkas(
-        Integer(1 << 20), 1 << 30, "The size at which a segment is sealed. Topics: segment.bytes.", is_changeable=True
+    log_segment_bytes: int = default_of(
+        "segment.bytes",
+        Integer(1 << 20),
+        1 << 30,
+        "The size in bytes at which a segment is sealed and the next one opened.",
     )
-    log_roll_ms: int = kafkas(
+    log_roll_ms: int = default_of(
+        "segment.ms",
         Integer(1, MAX_INT64),
         604_800_000,
-        "The age at which a segment is sealed, unless it is empty. Topics: segment.ms.",
-        is_changeable=True,
+        "The age in milliseconds at which a segment is sealed and the next one opened, unless it is empty.",
     )
-    log_segment_delete_delay_ms: int = kafkas(
+    log_segment_delete_delay_ms: int = default_of(
+        "file.delete.delay.ms",
         Integer(0, MAX_INT64),
         60_000,
-        "How long a segment's files are kept after it is compacted or removed. Raise it if copying the data folder "
-        "of a running node takes longer. Topics: file.delete.delay.ms.",
-        is_changeable=True,
+        "How many milliseconds the files of a segment stay after it was compacted or removed. Raise it if copying the "
+        "data folder of a running node takes longer.",
     )
-    log_retention_ms: int = kafkas(
+    log_retention_ms: int = default_of(
+        "retention.ms",
         Integer(-1, MAX_INT64, but_not=0),
         604_800_000,
-        "The age at which sealed segments are removed. -1: never. Topics: retention.ms.",
-        is_changeable=True,
+        "How many milliseconds a sealed segment is kept after its newest record. -1: forever.",
+        topic_type=Integer(-1, MAX_INT64),
     )
-    log_retention_bytes: int = kafkas(
+    log_retention_bytes: int = default_of(
+        "retention.bytes",
         Integer(-MAX_INT64 - 1, MAX_INT64),
         -1,
-        "The size of a partition above which its oldest sealed segments are removed. -1: no limit. Topics: "
-        "retention.bytes.",
-        is_changeable=True,
+        "The size in bytes above which a partition loses its oldest sealed segments. -1: no limit.",
     )
 
     # Compaction
-    log_cleanup_policy: tuple[str, ...] = kafkas(
+    log_cleanup_policy: tuple[str, ...] = default_of(
+        "cleanup.policy",
         WordList("compact", "delete"),
         ("delete",),
-        "What happens to old segments. delete: they are removed. compact: only the last value of each key stays. "
-        "Topics: cleanup.policy.",
-        is_changeable=True,
+        "What happens to old segments. delete: they are removed according to retention.ms and retention.bytes. "
+        "compact: only the last value of each key stays.",
     )
-    log_cleaner_delete_retention_ms: int = kafkas(
+    log_cleaner_delete_retention_ms: int = default_of(
+        "delete.retention.ms",
         Integer(0, MAX_INT64),
         86_400_000,
-        "How long a deleted key (a record without a value) stays after compaction. Topics: delete.retention.ms.",
-        is_changeable=True,
+        "How many milliseconds a deleted key (a record without a value) stays after compaction, so that consumers "
+        "learn of the deletion.",
     )
-    log_cleaner_max_compaction_lag_ms: int = kafkas(
+    log_cleaner_max_compaction_lag_ms: int = default_of(
+        "max.compaction.lag.ms",
         Integer(1, MAX_INT64),
         MAX_INT64,
-        "The age at which a record is compacted even if little of the log is new. Topics: max.compaction.lag.ms.",
-        is_changeable=True,
+        "The age in milliseconds at which a record is compacted even if little of the log is new.",
     )
-    log_cleaner_min_cleanable_ratio: float = kafkas(
+    log_cleaner_min_cleanable_ratio: float = default_of(
+        "min.cleanable.dirty.ratio",
         Decimal(1),
         0.5,
-        "The share of a log that must be new before it is compacted again. Topics: min.cleanable.dirty.ratio.",
-        is_changeable=True,
+        "The share of a compacted log that must be new before it is compacted again.",
     )
-    log_cleaner_min_compaction_lag_ms: int = kafkas(
+    log_cleaner_min_compaction_lag_ms: int = default_of(
+        "min.compaction.lag.ms",
         Integer(0, MAX_INT64),
         0,
-        "The age below which a record is never compacted. Topics: min.compaction.lag.ms.",
-        is_changeable=True,
+        "The age in milliseconds below which a record is never compacted.",
     )
 
     # Syncing
-    log_flush_interval_messages: int = kafkas(
+    log_flush_interval_messages: int = default_of(
+        "flush.messages",
         Integer(1, MAX_INT64),
         MAX_INT64,
-        "Sync a log each time it has gained this many records. Topics: flush.messages.",
-        is_changeable=True,
+        "Sync the log each time it has gained this many records. If a topic sets flush.messages or flush.ms, the "
+        "node's fsync doesn't apply to it. With flush.messages=1, every acknowledged batch is on disk.",
     )
-    log_flush_interval_ms: int = kafkas(
+    log_flush_interval_ms: int = default_of(
+        "flush.ms",
         Integer(0, MAX_INT64),
         MAX_INT64,
-        "Sync a log when its oldest unsynced record is this old. Topics: flush.ms.",
-        is_changeable=True,
+        "Sync the log when its oldest unsynced record is this many milliseconds old. If a topic sets flush.ms or "
+        "flush.messages, the node's fsync doesn't apply to it.",
     )
+
+
+def _topic_config(field: dataclasses.Field[Any]) -> TopicConfig:
+    name, value_type, meaning = field.metadata["topic"]
+    return TopicConfig(name, value_type, field.name.replace("_", "."), meaning)
+
+
+#: The settings that a topic can have, in the order of their names.
+TOPIC_CONFIGS: dict[str, TopicConfig] = {
+    config.name: config
+    for config in sorted(_topic_config(each) for each in dataclasses.fields(TopicDefaults) if "topic" in each.metadata)
+}

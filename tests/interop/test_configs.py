@@ -21,7 +21,7 @@ from support.samples import check_same, samples
 from support.topics import SEGMENT_ENTRIES, make_topic
 from support.waiting import PROCESS_PATIENCE_S
 
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 #: By name: the value, where it comes from, and whether that is the default.

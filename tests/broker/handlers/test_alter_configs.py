@@ -17,7 +17,8 @@ from walrusmq.broker.handlers.incremental_alter_configs import incremental_alter
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
 from walrusmq.broker.metadata.config_changes import Operation
 from walrusmq.broker.settings import SETTINGS, Settings
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, log_config
+from walrusmq.broker.settings.topic_configs import log_config
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import alter_configs as whole
 from walrusmq.protocol.messages import incremental_alter_configs as single

@@ -10,7 +10,7 @@ from support.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
 from walrusmq.broker.handlers.create_topics import create_topics
 from walrusmq.broker.settings.config_rows import ConfigSource
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,

@@ -10,13 +10,12 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.config_rows import ConfigSource, Synonym
 from walrusmq.broker.settings.topic_configs import (
     SHORTEST_SEGMENT_MS,
-    TOPIC_CONFIGS,
     describe,
     inherited_text,
     log_config,
     validate,
 )
-from walrusmq.broker.settings.topic_defaults import TopicDefaults
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS, TopicDefaults
 from walrusmq.broker.settings.value_types import CODECS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
 from walrusmq.protocol.errors import ErrorCode, InvalidConfig

@@ -10,7 +10,8 @@ from support.embedded import Wire, create_topic, running_node
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
-from walrusmq.broker.settings.topic_configs import TOPIC_CONFIGS, validate
+from walrusmq.broker.settings.topic_configs import validate
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT, TOPIC_CONFIGS_WITHOUT_EFFECT
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.protocol.messages import incremental_alter_configs as alter
