@@ -11,32 +11,13 @@ import time
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from functools import partial
 from itertools import pairwise
+from typing import Any
 
-from walrusmq.metrics.catalogue import (
-    BUILD_INFO,
-    BYTES_APPENDED,
-    BYTES_RECEIVED,
-    BYTES_SENT,
-    CATALOGUE,
-    COMPACTION_BYTES,
-    COMPACTION_FAILURES,
-    COMPACTIONS,
-    CONNECTIONS_OPENED,
-    CONNECTIONS_REFUSED,
-    ENTRIES_APPENDED,
-    FSYNC_DURATION,
-    FSYNC_ENTRIES,
-    LEASE_TRANSITIONS,
-    REQUEST_DURATION,
-    REQUEST_ERRORS,
-    REQUEST_PHASES,
-    REQUESTS,
-    RETENTION_BYTES,
-    RETENTION_SEGMENTS,
-    ROLLOVERS,
-    Metric,
-)
+from walrusmq.metrics import catalogue
+from walrusmq.metrics.catalogue import CATALOGUE, Metric
 
 #: These series are there from the start. Prometheus misses the first event of a series that begins at 1.
 ROLLOVER_REASONS = ("entries", "bytes", "age", "manual", "drain", "rebalance", "leaving", "recovery")
@@ -76,88 +57,62 @@ Reading = Value | Mapping[LabelValues, Value]
 """The value of a metric without labels, or one value for each combination of its labels' values."""
 
 
+def _value_of(metric: Metric) -> Any:
+    """A field that holds the value of this metric: an integer, a histogram, or a histogram for each set of labels."""
+    new: Callable[[], object] = partial(Distribution, metric) if metric.bounds else int
+    return field(default_factory=(lambda: defaultdict(new)) if metric.labels else new, metadata={"metric": metric})
+
+
+@dataclass(slots=True, eq=False, repr=False)
 class Metrics:
     """The counters of one node. Change them in place: ``metrics.bytes_sent += n``, ``metrics.requests[api_key] += 1``.
 
     Use them on the event loop's thread only.
     """
 
-    __slots__ = (
-        "_api_names",
-        "_durations",
-        "_error_names",
-        "_phases",
-        "_readers",
-        "_sync_durations",
-        "_sync_entries",
-        "_version",
-        "bytes_appended",
-        "bytes_received",
-        "bytes_sent",
-        "compaction_bytes",
-        "compaction_failures",
-        "compactions",
-        "connections_opened",
-        "connections_refused",
-        "entries_appended",
-        "lease_transitions",
-        "request_errors",
-        "requests",
-        "retention_bytes",
-        "retention_segments",
-        "rollovers",
-    )
+    version: str
+    api_names: Mapping[int, str]
+    """The name of every API key to be counted."""
+    error_names: Mapping[int, str]
 
-    def __init__(self, version: str, api_names: Mapping[int, str], error_names: Mapping[int, str]) -> None:
-        """``version`` is WalrusMQ's; ``api_names`` has every API key to be counted, ``error_names`` has error codes."""
-        self._version = version
-        self._api_names = api_names
-        self._error_names = error_names
-        self.requests: dict[int, int] = dict.fromkeys(api_names, 0)
-        """Requests by API key; every known key is there from the start."""
-        self._durations: dict[LabelValues, Distribution] = defaultdict(lambda: Distribution(REQUEST_DURATION))
-        self.request_errors: dict[tuple[int, int], int] = {}
-        """Errors by (API key, error code); use ``count_error``."""
-        self.bytes_received = 0
-        self.bytes_sent = 0
-        self.connections_opened = 0
-        self.connections_refused: dict[str, int] = {}
-        """Refused connections by reason; use ``count_refusal``."""
-        self.entries_appended = 0
-        self.bytes_appended = 0
-        self._phases: dict[LabelValues, Distribution] = defaultdict(lambda: Distribution(REQUEST_PHASES))
-        self._sync_durations = Distribution(FSYNC_DURATION)
-        self._sync_entries = Distribution(FSYNC_ENTRIES)
-        self.retention_segments = 0
-        self.retention_bytes = 0
-        self.compaction_bytes = 0
-        self.compactions = 0
-        self.compaction_failures = 0
-        self.rollovers: dict[str, int] = {}
-        """Rollovers by reason; use ``count_rollover``."""
-        self.lease_transitions: dict[str, int] = {}
-        """Leases granted, revoked and expired; use ``count_leases``."""
-        self._readers: dict[Metric, Callable[[], Reading]] = {
-            BUILD_INFO: self._build_info,
-            REQUESTS: self._requests_by_api,
-            REQUEST_ERRORS: self._errors_by_api,
-            REQUEST_DURATION: lambda: self._durations,
-            BYTES_RECEIVED: lambda: self.bytes_received,
-            BYTES_SENT: lambda: self.bytes_sent,
-            CONNECTIONS_OPENED: lambda: self.connections_opened,
-            CONNECTIONS_REFUSED: lambda: by_one_label(self.connections_refused),
-            ENTRIES_APPENDED: lambda: self.entries_appended,
-            BYTES_APPENDED: lambda: self.bytes_appended,
-            REQUEST_PHASES: lambda: self._phases,
-            FSYNC_DURATION: lambda: self._sync_durations,
-            FSYNC_ENTRIES: lambda: self._sync_entries,
-            RETENTION_SEGMENTS: lambda: self.retention_segments,
-            RETENTION_BYTES: lambda: self.retention_bytes,
-            COMPACTION_BYTES: lambda: self.compaction_bytes,
-            COMPACTIONS: lambda: self.compactions,
-            COMPACTION_FAILURES: lambda: self.compaction_failures,
-            ROLLOVERS: lambda: by_one_label(dict.fromkeys(ROLLOVER_REASONS, 0) | self.rollovers),
-            LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
+    bytes_received: int = _value_of(catalogue.BYTES_RECEIVED)
+    bytes_sent: int = _value_of(catalogue.BYTES_SENT)
+    connections_opened: int = _value_of(catalogue.CONNECTIONS_OPENED)
+    entries_appended: int = _value_of(catalogue.ENTRIES_APPENDED)
+    bytes_appended: int = _value_of(catalogue.BYTES_APPENDED)
+    retention_segments: int = _value_of(catalogue.RETENTION_SEGMENTS)
+    retention_bytes: int = _value_of(catalogue.RETENTION_BYTES)
+    compaction_bytes: int = _value_of(catalogue.COMPACTION_BYTES)
+    compactions: int = _value_of(catalogue.COMPACTIONS)
+    compaction_failures: int = _value_of(catalogue.COMPACTION_FAILURES)
+
+    requests: dict[int, int] = field(init=False)
+    """Requests by API key; every known key is there from the start."""
+    request_errors: dict[tuple[int, int], int] = field(default_factory=dict)
+    """Errors by (API key, error code); use ``count_error``."""
+    connections_refused: dict[str, int] = field(default_factory=dict)
+    """Refused connections by reason; use ``count_refusal``."""
+    rollovers: dict[str, int] = field(default_factory=dict)
+    """Rollovers by reason; use ``count_rollover``."""
+    lease_transitions: dict[str, int] = field(default_factory=dict)
+    """Leases granted, revoked and expired; use ``count_leases``."""
+
+    _durations: dict[LabelValues, Distribution] = _value_of(catalogue.REQUEST_DURATION)
+    _phases: dict[LabelValues, Distribution] = _value_of(catalogue.REQUEST_PHASES)
+    _sync_durations: Distribution = _value_of(catalogue.FSYNC_DURATION)
+    _sync_entries: Distribution = _value_of(catalogue.FSYNC_ENTRIES)
+    _readers: dict[Metric, Callable[[], Reading]] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.requests = dict.fromkeys(self.api_names, 0)
+        self._readers = {
+            **{each.metadata["metric"]: partial(getattr, self, each.name) for each in fields(self) if each.metadata},
+            catalogue.BUILD_INFO: self._build_info,
+            catalogue.REQUESTS: self._requests_by_api,
+            catalogue.REQUEST_ERRORS: self._errors_by_api,
+            catalogue.CONNECTIONS_REFUSED: lambda: by_one_label(self.connections_refused),
+            catalogue.ROLLOVERS: lambda: by_one_label(dict.fromkeys(ROLLOVER_REASONS, 0) | self.rollovers),
+            catalogue.LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
         }
 
     def count_phases(self, api: str, phases: Mapping[str, float]) -> None:
@@ -212,14 +167,14 @@ class Metrics:
             yield metric, dict(reading) if isinstance(reading, Mapping) else {(): reading}
 
     def _build_info(self) -> Reading:
-        return {(self._version, ".".join(map(str, sys.version_info[:3]))): 1}
+        return {(self.version, ".".join(map(str, sys.version_info[:3]))): 1}
 
     def _requests_by_api(self) -> Reading:
-        return {(self._api_names[key],): count for key, count in self.requests.items()}
+        return {(self.api_names[key],): count for key, count in self.requests.items()}
 
     def _errors_by_api(self) -> Reading:
         return {
-            (self._api_names.get(key, str(key)), self._error_names.get(code, str(code))): count
+            (self.api_names.get(key, str(key)), self.error_names.get(code, str(code))): count
             for (key, code), count in self.request_errors.items()
         }
 

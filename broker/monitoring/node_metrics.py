@@ -9,47 +9,7 @@ import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
-from walrusmq.metrics import LoopLag, Metrics
-from walrusmq.metrics.catalogue import (
-    BUFFERED_BYTES,
-    CONNECTIONS,
-    DISK_FREE,
-    DISK_SIZE,
-    FAILED_FSYNCS,
-    FAILED_WRITES,
-    FSYNC_SECONDS,
-    FSYNCS,
-    GROUP_MEMBERS,
-    GROUP_REBALANCES,
-    GROUPS,
-    HELD_BYTES,
-    HELD_ENTRIES,
-    HELD_SEGMENTS,
-    INTERNAL_BYTES_RECEIVED,
-    INTERNAL_BYTES_SENT,
-    INTERNAL_CONNECTIONS,
-    INTERNAL_CONNECTIONS_LOST,
-    INTERNAL_CONNECTIONS_REFUSED,
-    LOOP_LAG,
-    LOOP_LAG_MAX,
-    NODE_INFO,
-    PARTITIONS,
-    PARTITIONS_LED,
-    RAFT_APPLIED,
-    RAFT_COMMIT,
-    RAFT_ELECTIONS,
-    RAFT_LEADER,
-    RAFT_MESSAGES_DROPPED,
-    RAFT_MESSAGES_RECEIVED,
-    RAFT_MESSAGES_SENT,
-    RAFT_ROLE,
-    RAFT_TERM,
-    SEGMENTS,
-    SLOW_WRITES,
-    TOPIC_BYTES_APPENDED,
-    TOPIC_ENTRIES_APPENDED,
-    TOPICS,
-)
+from walrusmq.metrics import LoopLag, Metrics, catalogue
 from walrusmq.metrics.counters import by_one_label
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
@@ -82,19 +42,19 @@ def provide_node_metrics(
     metrics: Metrics, image: ClusterImage, store: SegmentStore, listener: Listener, lag: LoopLag
 ) -> None:
     """Register the metrics of a node's components."""
-    metrics.provide(BUFFERED_BYTES, lambda: listener.memory.used_bytes + store.appends.waiting_bytes)
-    metrics.provide(CONNECTIONS, lambda: len(listener.connections))
-    metrics.provide(TOPICS, lambda: len(image.topics))
-    metrics.provide(PARTITIONS, lambda: image.partition_count)
-    metrics.provide(FSYNCS, lambda: store.counters.syncs)
-    metrics.provide(FSYNC_SECONDS, lambda: store.counters.sync_seconds)
-    metrics.provide(FAILED_FSYNCS, lambda: store.counters.failed_syncs)
-    metrics.provide(FAILED_WRITES, lambda: store.counters.failed_writes)
-    metrics.provide(SLOW_WRITES, lambda: store.counters.slow_writes)
-    metrics.provide(DISK_FREE, lambda: store.files.free_bytes(store.folder))
-    metrics.provide(DISK_SIZE, lambda: store.files.total_bytes(store.folder))
-    metrics.provide(LOOP_LAG, lambda: lag.last_seconds)
-    metrics.provide(LOOP_LAG_MAX, lambda: lag.max_seconds)
+    metrics.provide(catalogue.BUFFERED_BYTES, lambda: listener.memory.used_bytes + store.appends.waiting_bytes)
+    metrics.provide(catalogue.CONNECTIONS, lambda: len(listener.connections))
+    metrics.provide(catalogue.TOPICS, lambda: len(image.topics))
+    metrics.provide(catalogue.PARTITIONS, lambda: image.partition_count)
+    metrics.provide(catalogue.FSYNCS, lambda: store.counters.syncs)
+    metrics.provide(catalogue.FSYNC_SECONDS, lambda: store.counters.sync_seconds)
+    metrics.provide(catalogue.FAILED_FSYNCS, lambda: store.counters.failed_syncs)
+    metrics.provide(catalogue.FAILED_WRITES, lambda: store.counters.failed_writes)
+    metrics.provide(catalogue.SLOW_WRITES, lambda: store.counters.slow_writes)
+    metrics.provide(catalogue.DISK_FREE, lambda: store.files.free_bytes(store.folder))
+    metrics.provide(catalogue.DISK_SIZE, lambda: store.files.total_bytes(store.folder))
+    metrics.provide(catalogue.LOOP_LAG, lambda: lag.last_seconds)
+    metrics.provide(catalogue.LOOP_LAG_MAX, lambda: lag.max_seconds)
 
 
 def provide_cluster_metrics(
@@ -102,16 +62,18 @@ def provide_cluster_metrics(
 ) -> None:
     """Register the cluster metrics. ``coordinator`` returns None while there are no groups."""
 
-    metrics.provide(PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
-    metrics.provide(NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
-    metrics.provide(GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
-    metrics.provide(GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
-    metrics.provide(RAFT_ROLE, lambda: {(role.value,): int(role is node.proposer.log.core.role) for role in Role})
-    metrics.provide(RAFT_ELECTIONS, lambda: node.proposer.log.core.elections)
-    metrics.provide(RAFT_TERM, lambda: node.proposer.log.term)
-    metrics.provide(RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
-    metrics.provide(RAFT_COMMIT, lambda: node.proposer.log.core.commit)
-    metrics.provide(RAFT_APPLIED, lambda: node.proposer.log.applied_index)
+    metrics.provide(catalogue.PARTITIONS_LED, lambda: node.image.led_counts[node.me.node_id])
+    metrics.provide(catalogue.NODE_INFO, lambda: {(str(node.me.node_id), node.me.cluster_id): 1})
+    metrics.provide(catalogue.GROUPS, lambda: present.group_count if (present := coordinator()) else 0)
+    metrics.provide(catalogue.GROUP_REBALANCES, lambda: present.rebalances if (present := coordinator()) else 0)
+    metrics.provide(
+        catalogue.RAFT_ROLE, lambda: {(role.value,): int(role is node.proposer.log.core.role) for role in Role}
+    )
+    metrics.provide(catalogue.RAFT_ELECTIONS, lambda: node.proposer.log.core.elections)
+    metrics.provide(catalogue.RAFT_TERM, lambda: node.proposer.log.term)
+    metrics.provide(catalogue.RAFT_LEADER, lambda: int(node.proposer.log.leader == node.me.node_id))
+    metrics.provide(catalogue.RAFT_COMMIT, lambda: node.proposer.log.core.commit)
+    metrics.provide(catalogue.RAFT_APPLIED, lambda: node.proposer.log.applied_index)
 
 
 def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | None]) -> None:
@@ -128,17 +90,17 @@ def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | No
 
 def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> None:
     """Register the counters that all of a node's transports share."""
-    metrics.provide(INTERNAL_BYTES_RECEIVED, lambda: counters.bytes_received)
-    metrics.provide(INTERNAL_BYTES_SENT, lambda: counters.bytes_sent)
+    metrics.provide(catalogue.INTERNAL_BYTES_RECEIVED, lambda: counters.bytes_received)
+    metrics.provide(catalogue.INTERNAL_BYTES_SENT, lambda: counters.bytes_sent)
     metrics.provide(
-        INTERNAL_CONNECTIONS,
+        catalogue.INTERNAL_CONNECTIONS,
         lambda: {("dialed",): counters.connections_dialed, ("accepted",): counters.connections_accepted},
     )
-    metrics.provide(INTERNAL_CONNECTIONS_LOST, lambda: by_one_label(counters.connections_lost))
-    metrics.provide(INTERNAL_CONNECTIONS_REFUSED, lambda: by_one_label(counters.connections_refused))
-    metrics.provide(RAFT_MESSAGES_SENT, lambda: counters.raft_messages_sent)
-    metrics.provide(RAFT_MESSAGES_RECEIVED, lambda: counters.raft_messages_received)
-    metrics.provide(RAFT_MESSAGES_DROPPED, lambda: by_one_label(counters.raft_messages_dropped))
+    metrics.provide(catalogue.INTERNAL_CONNECTIONS_LOST, lambda: by_one_label(counters.connections_lost))
+    metrics.provide(catalogue.INTERNAL_CONNECTIONS_REFUSED, lambda: by_one_label(counters.connections_refused))
+    metrics.provide(catalogue.RAFT_MESSAGES_SENT, lambda: counters.raft_messages_sent)
+    metrics.provide(catalogue.RAFT_MESSAGES_RECEIVED, lambda: counters.raft_messages_received)
+    metrics.provide(catalogue.RAFT_MESSAGES_DROPPED, lambda: by_one_label(counters.raft_messages_dropped))
 
 
 class Census:
@@ -154,13 +116,13 @@ class Census:
         self._members = 0
         self._syncs = node.store.counters.recent_syncs = RecentSyncs(node.metrics.count_syncs)
         provide, topics = node.metrics.provide, node.led.traffic.by_topic
-        provide(SEGMENTS, lambda: by_one_label(self._in_cluster))
-        provide(HELD_SEGMENTS, lambda: by_one_label(self._segments))
-        provide(HELD_ENTRIES, lambda: by_one_label(self._entries))
-        provide(HELD_BYTES, lambda: by_one_label(self._bytes))
-        provide(GROUP_MEMBERS, lambda: self._members)
-        provide(TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
-        provide(TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
+        provide(catalogue.SEGMENTS, lambda: by_one_label(self._in_cluster))
+        provide(catalogue.HELD_SEGMENTS, lambda: by_one_label(self._segments))
+        provide(catalogue.HELD_ENTRIES, lambda: by_one_label(self._entries))
+        provide(catalogue.HELD_BYTES, lambda: by_one_label(self._bytes))
+        provide(catalogue.GROUP_MEMBERS, lambda: self._members)
+        provide(catalogue.TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
+        provide(catalogue.TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
 
     def take(self) -> Steps[None]:
         """Bring the numbers up to date."""

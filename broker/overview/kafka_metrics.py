@@ -11,35 +11,8 @@ from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.overview.segment_map import records_from
 from walrusmq.broker.settings.topic_configs import inherited_text
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
-from walrusmq.metrics.kafka_names import (
-    AT_MIN_ISR,
-    BROKER_INFO,
-    BROKERS,
-    CURRENT_OFFSET,
-    GROUP_GENERATION,
-    GROUP_LAG,
-    GROUP_LAG_SECONDS,
-    GROUP_LAG_SUM,
-    GROUP_MEMBERS,
-    GROUP_OFFSET,
-    GROUP_OFFSET_SUM,
-    IN_SYNC_REPLICAS,
-    KAFKA_CATALOGUE,
-    LEADER,
-    LEADER_IS_PREFERRED,
-    LEFT_OUT,
-    OLDEST_OFFSET,
-    REPLICAS,
-    TOPIC_BYTES,
-    TOPIC_CONFIG,
-    TOPIC_CONFIG_INFO,
-    TOPIC_ENTRIES,
-    TOPIC_PARTITIONS,
-    TOPIC_SEGMENTS,
-    UNDER_MIN_ISR,
-    UNDER_REPLICATED,
-)
 from walrusmq.runtime.address import Address
 
 if TYPE_CHECKING:
@@ -64,21 +37,21 @@ class KafkaMetrics:
         self._activity = activity
         self._lags = lags
         self._defaults = {name: inherited_text(name, settings) for name in (*NUMERIC_CONFIGS, POLICY)}
-        self._samples: dict[Metric, list[str]] = {metric: [] for metric in KAFKA_CATALOGUE}
+        self._samples: dict[Metric, list[str]] = {metric: [] for metric in kafka_names.KAFKA_CATALOGUE}
         self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
         self._left_out = dict.fromkeys(self._room, 0)
 
     async def render(self, slicer: TimeSlicer) -> bytes:
         """The page, in Prometheus' text format."""
         nodes = self._image.live_nodes
-        self._add(BROKERS, "", len(nodes))
+        self._add(kafka_names.BROKERS, "", len(nodes))
         for node in nodes:
             for address in advertised_addresses(node):
-                self._add(BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
+                self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await slicer.run(self._add_all())
         self._left_out["groups"] = sum(told.groups_left_out for told in self._activity.nodes.values())
         for kind, count in self._left_out.items():
-            self._add(LEFT_OUT, f'kind="{kind}"', count)
+            self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
         return "".join(
             f"# HELP {metric.name} {metric.help}\n# TYPE {metric.name} {metric.kind.value}\n{''.join(samples)}"
             for metric, samples in self._samples.items()
@@ -92,7 +65,9 @@ class KafkaMetrics:
         for group in list(self._activity.groups()):
             yield from self._add_group(group)
         for lag in self._lags:
-            self._add(GROUP_LAG_SECONDS, f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"', lag.seconds)
+            self._add(
+                kafka_names.GROUP_LAG_SECONDS, f'consumergroup="{escaped(lag.group)}",topic="{lag.topic}"', lag.seconds
+            )
             yield
 
     def _add(self, metric: Metric, labels: str, value: object) -> None:
@@ -107,27 +82,31 @@ class KafkaMetrics:
 
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
         name = escaped(topic.name)
-        self._add(TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
+        self._add(kafka_names.TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
         if self._room["partitions"]:
             configs = {**self._defaults, **topic.configs}
             for config in NUMERIC_CONFIGS:
                 self._add(
-                    TOPIC_CONFIG, f'config="{config}",topic="{name}"', TOPIC_CONFIGS[config].type.parse(configs[config])
+                    kafka_names.TOPIC_CONFIG,
+                    f'config="{config}",topic="{name}"',
+                    TOPIC_CONFIGS[config].type.parse(configs[config]),
                 )
-            self._add(TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1)
+            self._add(
+                kafka_names.TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1
+            )
         for index in range(self._take_room("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
             in_sync = sum(map(self._image.is_live, opened.members))
             if opened.leader in self._activity.nodes:  # rate() would mistake a low estimate for a reset
-                self._add(CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
-            self._add(OLDEST_OFFSET, labels, partition.log_start_offset)
+                self._add(kafka_names.CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
+            self._add(kafka_names.OLDEST_OFFSET, labels, partition.log_start_offset)
             if self._image.is_live(opened.leader):  # as in kafka_exporter: alerts look for the missing series
-                self._add(LEADER, labels, opened.leader)
-            self._add(LEADER_IS_PREFERRED, labels, 1)
-            self._add(REPLICAS, labels, len(opened.members))
-            self._add(IN_SYNC_REPLICAS, labels, in_sync)
-            self._add(UNDER_REPLICATED, labels, int(in_sync < len(opened.members)))
+                self._add(kafka_names.LEADER, labels, opened.leader)
+            self._add(kafka_names.LEADER_IS_PREFERRED, labels, 1)
+            self._add(kafka_names.REPLICAS, labels, len(opened.members))
+            self._add(kafka_names.IN_SYNC_REPLICAS, labels, in_sync)
+            self._add(kafka_names.UNDER_REPLICATED, labels, int(in_sync < len(opened.members)))
             yield
 
     def _add_segments(self, topic: TopicImage) -> Steps[None]:
@@ -148,16 +127,18 @@ class KafkaMetrics:
             add("open", partition.open.members, end.high_watermark - partition.open.first_offset, end.size_bytes)
             yield
         writable = held["open"][0]
-        self._add(AT_MIN_ISR, f'topic="{topic.name}"', writable)
-        self._add(UNDER_MIN_ISR, f'topic="{topic.name}"', len(topic.partitions) - writable)
+        self._add(kafka_names.AT_MIN_ISR, f'topic="{topic.name}"', writable)
+        self._add(kafka_names.UNDER_MIN_ISR, f'topic="{topic.name}"', len(topic.partitions) - writable)
         for state, sums in held.items():
-            for metric, value in zip((TOPIC_SEGMENTS, TOPIC_ENTRIES, TOPIC_BYTES), sums, strict=True):
+            for metric, value in zip(
+                (kafka_names.TOPIC_SEGMENTS, kafka_names.TOPIC_ENTRIES, kafka_names.TOPIC_BYTES), sums, strict=True
+            ):
                 self._add(metric, f'state="{state}",topic="{escaped(topic.name)}"', value)
 
     def _add_group(self, group: GroupActivity) -> Steps[None]:
         group_id = escaped(group.group_id)
-        self._add(GROUP_MEMBERS, f'consumergroup="{group_id}"', len(group.members))
-        self._add(GROUP_GENERATION, f'consumergroup="{group_id}"', group.generation)
+        self._add(kafka_names.GROUP_MEMBERS, f'consumergroup="{group_id}"', len(group.members))
+        self._add(kafka_names.GROUP_GENERATION, f'consumergroup="{group_id}"', group.generation)
         for committed in group.committed:
             topic = self._image.topics_by_name.get(committed.topic)
             if topic is None:
@@ -171,12 +152,12 @@ class KafkaMetrics:
                 lag_sum += lag
                 if place < room:
                     labels = f'consumergroup="{group_id}",partition="{index}",topic="{name}"'
-                    self._add(GROUP_OFFSET, labels, offset)
-                    self._add(GROUP_LAG, labels, lag)
+                    self._add(kafka_names.GROUP_OFFSET, labels, offset)
+                    self._add(kafka_names.GROUP_LAG, labels, lag)
                 yield
             labels = f'consumergroup="{group_id}",topic="{name}"'
-            self._add(GROUP_OFFSET_SUM, labels, sum(committed.offsets))
-            self._add(GROUP_LAG_SUM, labels, lag_sum)
+            self._add(kafka_names.GROUP_OFFSET_SUM, labels, sum(committed.offsets))
+            self._add(kafka_names.GROUP_LAG_SUM, labels, lag_sum)
 
 
 def escaped(value: str) -> str:
