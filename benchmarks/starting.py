@@ -1,4 +1,4 @@
-"""The time from spawning ``walrusmq serve`` to its first response, and its idle memory."""
+"""The time from spawning a broker to its first response, and its idle memory."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from confluent_kafka.cimpl import NewTopic
@@ -19,6 +20,8 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 
 METADATA_VERSION = 8
 IDLE_S = 5.0
+#: Apache Kafka can take this long on a busy machine.
+START_TIMEOUT_S = 100.0
 #: Below the ephemeral port range.
 PORTS = range(19_092, 32_768)
 
@@ -27,56 +30,63 @@ def start_figure(partitions: int) -> Figure:
     """Start on a data folder with this many empty partitions, after a clean shutdown."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        address = f"127.0.0.1:{_free_port()}"
+        (address,) = free_addresses(1)
         command = serve_command(folder, {"listen": address})
         if partitions:
-            process, _ = _start(command, address, folder)
-            target = Target(address, process.pid)
-            for future in target.admin.create_topics([NewTopic("empty", partitions, 1)]).values():
-                future.result(PATIENCE_S)
-            _stop(process)
-        process, answer_s = _start(command, address, folder)
+            with started(command, address, folder) as (process, _):
+                target = Target(address, process.pid)
+                for future in target.admin.create_topics([NewTopic("empty", partitions, 1)]).values():
+                    future.result(PATIENCE_S)
+                process.terminate()
+                process.wait(PATIENCE_S)
+        return idle_figure(command, address, folder)
+
+
+def idle_figure(command: list[str], address: str, folder: Path) -> Figure:
+    """Start a broker, and leave it idle for a while."""
+    with started(command, address, folder) as (process, response_s):
         used_s = cpu_s(process.pid)
         time.sleep(IDLE_S)
-        figure: Figure = {
-            "first_answer_ms": answer_s * 1000,
+        return {
+            "first_answer_ms": response_s * 1000,
             "idle_mb": resident_mb(process.pid),
             "idle_cpu_percent": (cpu_s(process.pid) - used_s) / IDLE_S * 100,
         }
-        _stop(process)
-        return figure
 
 
-def _free_port() -> int:
-    """A free port outside the ephemeral range, so that the node's other listeners can't take it first."""
-    with socket.socket() as probe:
-        for port in PORTS:
-            with contextlib.suppress(OSError):
-                probe.bind(("127.0.0.1", port))
-                return port
-    raise RuntimeError(f"none of the ports from {PORTS.start} on is free")
+def free_addresses(count: int) -> list[str]:
+    """Addresses with free ports outside the ephemeral range, so that other sockets can't take them first."""
+    addresses = []
+    for port in PORTS:
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            addresses.append(f"127.0.0.1:{port}")
+        if len(addresses) == count:
+            return addresses
+    raise RuntimeError(f"fewer than {count} ports from {PORTS.start} on are free")
 
 
-def _start(command: list[str], address: str, folder: Path) -> tuple[subprocess.Popen[bytes], float]:
+@contextlib.contextmanager
+def started(command: list[str], address: str, folder: Path) -> Iterator[tuple[subprocess.Popen[bytes], float]]:
+    """Yield a broker's process, and the seconds until its first response. It is killed afterwards."""
     began = time.perf_counter()
     process = spawn(command, folder)
-    while not _answers(address):
-        if process.poll() is not None or time.perf_counter() > began + PATIENCE_S:
-            raise RuntimeError(f"walrusmq did not start: {logged(folder).strip()}")
-        time.sleep(0.001)
-    return process, time.perf_counter() - began
-
-
-def _stop(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    process.wait(PATIENCE_S)
+    try:
+        while not _answers(address):
+            if process.poll() is not None or time.perf_counter() > began + START_TIMEOUT_S:
+                raise RuntimeError(f"the broker did not start: {logged(folder).strip()}")
+            time.sleep(0.001)
+        yield process, time.perf_counter() - began
+    finally:
+        process.kill()
+        process.wait()
 
 
 def _answers(address: str) -> bool:
     """Whether a Metadata request gets an answer."""
     host, port = address.rsplit(":", 1)
     try:
-        with socket.create_connection((host, int(port)), PATIENCE_S) as connection:
+        with socket.create_connection((host, int(port)), START_TIMEOUT_S) as connection:
             connection.sendall(encode_request(MetadataRequest(topics=[]), METADATA_VERSION, 1, "start"))
             return len(connection.recv(4)) == 4
     except ConnectionError:
