@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import NamedTuple
@@ -120,7 +119,8 @@ def is_this_node(name: str, node_id: int) -> bool:
     """
     if name == "":
         return False
-    if not re.fullmatch(r"[+-]?[0-9]{1,10}", name):
+    digits = name[1:] if name[0] in "+-" else name
+    if not digits.isdecimal() or len(digits) > 10:  # Kafka takes digits of any script here
         raise InvalidRequest(f"Broker id must be an integer, but it is: {name}")
     if int(name) != node_id:
         raise InvalidRequest(f"Unexpected broker id, expected {node_id}, but received {name}")
