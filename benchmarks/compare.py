@@ -38,8 +38,6 @@ JAVA_OPTIONS = (
 KAFKA_PROPERTIES = "log.segment.delete.delay.ms=0\n"
 #: Time for a broker to delete its topic before the other's turn.
 PAUSE_S = 0.3
-#: Rounds that don't count. Java compiles its hot code during them.
-WARM_UP_ROUNDS = 2
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
 
@@ -113,16 +111,17 @@ def compare_loads(options: argparse.Namespace, cpu: int) -> Iterator[str]:
     rounds: dict[str, list[Round]] = {name: [] for name in LOADS}
     with new_brokers(options.fsync, cpu) as launches, contextlib.ExitStack() as running:
         targets = [Target(launch[1], running.enter_context(started(*launch))[0].pid) for launch in launches]
-        for index in range(WARM_UP_ROUNDS + options.runs):
+        for index in range(options.warm_up + options.runs):
             for name, (scale, _) in LOADS.items():
                 turns = [partial(measures[name], target, scale * options.scale) for target in targets]
                 rounds[name].append(one_round(index, turns))
-    yield from (row(name, key, rounds[name][WARM_UP_ROUNDS:]) for name, (_, keys) in LOADS.items() for key in keys)
+    yield from (row(name, key, rounds[name][options.warm_up :]) for name, (_, keys) in LOADS.items() for key in keys)
 
 
 def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.compare", description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="rounds; the median is reported (default 5)")
+    parser.add_argument("--warm-up", type=int, default=3, help="rounds for Java to compile its hot code (default 3)")
     parser.add_argument("--scale", type=float, default=1.0, help="shortens each run, e.g. 0.1 for a first look")
     parser.add_argument(
         "--fsync",
@@ -131,8 +130,8 @@ def main(arguments: list[str]) -> None:
         help="WalrusMQ's setting (default never, as in Kafka)",
     )
     options = parser.parse_args(arguments)
-    if options.runs < 1 or not options.scale >= 0.001:
-        parser.error("--runs must be at least 1, and --scale at least 0.001")
+    if options.runs < 1 or options.warm_up < 0 or not options.scale >= 0.001:
+        parser.error("--runs must be at least 1, --warm-up at least 0, and --scale at least 0.001")
     try:
         version = re.findall(r"kafka_[0-9.]+-([0-9.]+)\.jar", class_path())[0]
     except KafkaUnavailable as error:

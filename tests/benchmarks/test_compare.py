@@ -30,9 +30,8 @@ def test_a_small_comparison_gives_every_row():
         class_path()
     except KafkaUnavailable as error:
         pytest.skip(str(error))
-    command = [sys.executable, "-m", "benchmarks.compare", "--runs", "1", "--scale", "0.02"]
+    command = [sys.executable, "-m", "benchmarks.compare", "--runs", "1", "--warm-up", "1", "--scale", "0.02"]
     table = subprocess.check_output(command, cwd=Path(__file__).parents[2], text=True)
-    print(table)
     assert {line.split(" | ")[0] for line in table.splitlines() if " to " in line} == {
         f"| {name}" for name in ("start", *LOADS)
     }
