@@ -31,7 +31,6 @@ _NUMBER_NAMES = {
     ">h": "int16",
     ">H": "uint16",
     ">l": "int32",
-    ">L": "uint32",
     ">q": "int64",
     ">d": "float64",
 }

@@ -18,7 +18,6 @@ from construct import (
     Int16sb,
     Int16ub,
     Int32sb,
-    Int32ub,
     Int64sb,
     Subconstruct,
     stream_read,
@@ -46,7 +45,6 @@ Int8 = Int8sb
 Int16 = Int16sb
 Uint16 = Int16ub
 Int32 = Int32sb
-Uint32 = Int32ub
 Int64 = Int64sb
 Float64 = Float64b
 

@@ -74,14 +74,6 @@ class WrongValue(ValueError):
     """A value that can't be read, for a cause that the message names. It doesn't repeat the value."""
 
 
-def parse_number(text: str) -> int:
-    """Read a whole number, such as ``3_600_000`` or ``1e6``. Raises ValueError."""
-    number = _plain_number(text)
-    if number is None:
-        raise ValueError(f"{text[:MAX_QUANTITY_CHARACTERS]!r} isn't a whole number")
-    return number
-
-
 def parse_duration(text: str, unit: str = "ms") -> int:
     """Read ``7d``, ``10 s``, ``1h30m`` or ``1.5H`` as a number of ``unit``. A plain number has that unit already.
 
@@ -104,14 +96,6 @@ def parse_size(text: str) -> int:
         return number
     amounts = _amounts(text)
     return int(_total(amounts if len(amounts) == 1 else [], _BYTES_PER_UNIT, "a size looks like 512k, 100MB or 1GiB"))
-
-
-def parse_boolean(text: str) -> bool:
-    """Read ``true``, ``yes``, ``on``, ``1`` or their opposites, in any case. Raises ValueError."""
-    try:
-        return _BOOLEANS[text.strip().lower()]
-    except KeyError:
-        raise ValueError(f"{text[:MAX_QUANTITY_CHARACTERS]!r} isn't true or false") from None
 
 
 def plain_text(name: str, value_type: ValueType, text: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from enum import IntEnum
+from importlib.util import find_spec
 from typing import Protocol
 
 from walrusmq.protocol.records.compression import Codec, CodecMissing
@@ -349,6 +350,4 @@ def missing_codec(value: str) -> CodecMissing | None:
     codec = CODECS[COMPRESSION_TYPE.parse(value)]
     if codec not in CODECS_OF_EXTRA:
         return None
-    from importlib.util import find_spec
-
     return CodecMissing(codec) if find_spec(LIBRARY_OF_EXTRA) is None else None

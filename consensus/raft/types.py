@@ -150,9 +150,6 @@ class TimeoutNow:
 
 
 Message = VoteRequest | VoteResponse | AppendRequest | AppendResponse | SnapshotPiece | SnapshotResponse | TimeoutNow
-MESSAGE_TYPES = (
-    VoteRequest, VoteResponse, AppendRequest, AppendResponse, SnapshotPiece, SnapshotResponse, TimeoutNow,
-)  # fmt: skip
 
 
 class Mark(NamedTuple):

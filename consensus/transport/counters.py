@@ -19,8 +19,6 @@ class TransportCounters:
     #: Currently open connections.
     connections_dialed: int = 0
     connections_accepted: int = 0
-    #: Connections to other nodes after their hello.
-    connections_made: int = 0
     #: Ended connections to other nodes by reason: closed, silent or malformed.
     connections_lost: Counter[str] = field(default_factory=Counter)
     #: Accepted connections that were closed because of a limit or a bad request, by reason.

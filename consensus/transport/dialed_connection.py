@@ -130,7 +130,6 @@ class DialedConnection(FramedConnection):
         self._peer = self._hello.peer
         if self._peer is not None and not self.greeted.done():
             self.limit_frames(self._max_frame_bytes)
-            self._counters.connections_made += 1
             self.greeted.set_result(self._peer)
 
     def fail(self, error: TransportError) -> None:

@@ -7,7 +7,7 @@ import dataclasses
 from hypothesis import strategies as st
 
 from walrusmq.consensus.entry import Entry
-from walrusmq.consensus.raft.types import MESSAGE_TYPES, AppendResponse, Message, SnapshotPiece
+from walrusmq.consensus.raft.types import AppendResponse, Message, SnapshotPiece
 
 SENDER = 3
 RECEIVER = 5
@@ -28,6 +28,7 @@ def messages_of(cls: type) -> st.SearchStrategy[Message]:
     return st.builds(cls, **(values | {"sender": st.just(SENDER), "to": st.just(RECEIVER)}))
 
 
+MESSAGE_TYPES = Message.__args__
 messages = st.one_of(*map(messages_of, MESSAGE_TYPES))
 
 

@@ -18,10 +18,9 @@ from walrusmq import _NO_WINDOWS, __version__
 from walrusmq.cli.commands import HELP_COLUMNS, Group, colors_wanted, report
 from walrusmq.cli.terminal import Interrupted, drop_output
 
-#: Exit codes: the command failed; the command line is wrong; the cluster has removed the node, so don't restart it;
-#: interrupted by Ctrl-C (128 + SIGINT, and likewise for other signals); nobody reads the output (128 + SIGPIPE).
+#: Exit codes: the command failed; the cluster has removed the node, so don't restart it; interrupted by Ctrl-C (128 +
+#: SIGINT, and likewise for other signals); nobody reads the output (128 + SIGPIPE). Click uses 2 for wrong usage.
 FAILED = 1
-MISUSED = 2
 REMOVED = 3
 INTERRUPTED = 130
 UNREAD = 141

@@ -3,7 +3,7 @@
 import pytest
 
 from walrusmq.broker.settings.topic_configs import plain_config
-from walrusmq.broker.settings.typed_values import parse_boolean, parse_duration, parse_number, parse_size
+from walrusmq.broker.settings.typed_values import parse_duration, parse_size
 
 
 @pytest.mark.parametrize(
@@ -12,15 +12,13 @@ from walrusmq.broker.settings.typed_values import parse_boolean, parse_duration,
         (parse_duration, {"7d": 604_800_000, "10 s": 10_000, "1h30m": 5_400_000, "1h 30 min": 5_400_000, "-1": -1}),
         (parse_duration, {"10min": 600_000, "1H": 3_600_000, "3_600_000": 3_600_000, "1.5s": 1500, "5MS": 5}),
         (parse_size, {"1GB": 10**9, "1 GiB": 1 << 30, "512k": 512 << 10, "1.5Mi": 3 << 19, "7 bytes": 7, "1e3": 1000}),
-        (parse_boolean, {"yes": True, "ON": True, "1": True, "False": False, " 0\r": False, "off": False}),
-        (parse_number, {"1_000": 1000, "+3": 3, "2.0": 2}),
     ],
 )
 def test_typed_forms_have_their_usual_meaning(parse, meanings):
     assert {text: parse(text) for text in meanings} == meanings
 
 
-@pytest.mark.parametrize("parse", [parse_duration, parse_size, parse_boolean, parse_number])
+@pytest.mark.parametrize("parse", [parse_duration, parse_size])
 @pytest.mark.parametrize("text", ["", "s", "1h30", "-1d", "1.5", "inf", "nan", "1e999", "٣", "1__0", "9" * 5000])
 def test_other_text_is_refused(parse, text):
     with pytest.raises(ValueError, match=r"isn't|looks like"):
@@ -43,6 +41,10 @@ def test_other_text_is_refused(parse, text):
         ("cleanup.policy", "[Compact, delete,]", "compact,delete"),
         ("walrus.rotation", "false", "off"),
         ("remote.storage.enable", "no", "false"),
+        *(("node.draining", typed, "true") for typed in ("yes", "ON", "1")),
+        *(("node.draining", typed, "false") for typed in ("False", " 0\r", "off")),
+        ("num.partitions", "+3", "3"),
+        ("num.partitions", "2.0", "2"),
         ("log.level", "WARN", "warning"),
         ("some.plugin.name", "yes", "yes"),
     ],

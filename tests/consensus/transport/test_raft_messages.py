@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.raft_samples import RECEIVER, SENDER, messages, messages_of
+from support.raft_samples import MESSAGE_TYPES, RECEIVER, SENDER, messages, messages_of
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES, Entry
-from walrusmq.consensus.raft.types import MESSAGE_TYPES, AppendRequest, Message, SnapshotPiece
+from walrusmq.consensus.raft.types import AppendRequest, Message, SnapshotPiece
 from walrusmq.consensus.transport.limits import TransportLimits
 from walrusmq.consensus.transport.raft_messages import FORMS, from_wire, message_bytes, purpose_of, to_wire
 from walrusmq.protocol.codec import codec

@@ -120,7 +120,7 @@ async def test_handler_errors_become_error_codes_and_keep_the_connection_open(ca
     other.answer = lambda request, peer: fail(NoController("x" * 40_000))
     assert len((await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).error_message) == 1000
     assert "a NodeHeartbeat request of node 1 failed" in caplog.text
-    assert one.transport.counters.connections_made == 3
+    assert (one.transport.counters.connections_dialed, one.transport.counters.connections_lost) == (3, {})
     await stop_all(list(nodes))
 
 
