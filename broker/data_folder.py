@@ -11,6 +11,7 @@ import errno
 import fcntl
 import json
 import os
+import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -236,10 +237,7 @@ class DataFolder:
 def new_cluster_id() -> str:
     """A random UUID in URL-safe base64, 22 characters, not beginning with a dash (it would look like a flag)."""
     while True:
-        random = bytearray(os.urandom(16))
-        random[6] = random[6] & 0x0F | 0x40
-        random[8] = random[8] & 0x3F | 0x80
-        text = base64.urlsafe_b64encode(random).decode().rstrip("=")
+        text = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         if not text.startswith("-"):
             return text
 

@@ -21,7 +21,6 @@ from walrusmq.broker.metadata.commands import (
     UnreadableCommand,
     decode_command_in_steps,
 )
-from walrusmq.broker.metadata.image_check import check_image
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState, TopicKey
 from walrusmq.broker.metadata.refusals import (
@@ -161,7 +160,3 @@ class ClusterImage(ImageState):
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts
-
-    def check(self) -> None:
-        """Raise AssertionError, saying what and where, if the image contradicts itself."""
-        check_image(self)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import os
+import uuid
 
-ID_BYTES = 16
 #: The first six bits of an id whose text, in URL-safe base64, begins with a dash: command lines mistake it for a flag.
 DASH_BITS = 0b111110
 
@@ -12,8 +11,6 @@ DASH_BITS = 0b111110
 def new_topic_id() -> bytes:
     """A random UUID (version 4), never one that Kafka reserves."""
     while True:
-        value = bytearray(os.urandom(ID_BYTES))
-        value[6] = value[6] & 0x0F | 0x40
-        value[8] = value[8] & 0x3F | 0x80
+        value = uuid.uuid4().bytes
         if value[0] >> 2 != DASH_BITS:
-            return bytes(value)
+            return value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from support.image_check import check_image
 from support.reading import Found
 from support.stored_segments import written
 from support.waiting import until
@@ -37,7 +38,7 @@ def check_chain(node: Node, topic: str, found: Found, partition: int = 0) -> int
 
     Ids count up from 1, each segment begins where the one before ends, counts and bytes are exact.
     """
-    node.image.check()
+    check_image(node.image)
     topic_image = node.image.topics_by_name[topic]
     image = topic_image.partitions[partition]
     folder = Path(node.store.folder, "topics", f"{topic_image.id.hex()}-{partition}")

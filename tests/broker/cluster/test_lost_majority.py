@@ -10,6 +10,7 @@ import pytest
 from support.broker_process import free_address
 from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import three_nodes, voters
+from support.image_check import check_image
 from support.reading import only_partition
 from support.waiting import PATIENCE_S, until
 
@@ -81,7 +82,7 @@ async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp
         led = {topic.name: topic.partitions[0].open.leader for topic in two.image.topics.values()}
         last_leader = led.pop("of-1")  # each node handed over its active partitions when it stopped
         assert led == {"of-2": 2, "of-3": 1, "of-4": 1, "of-5": 1}
-        one.image.check()
+        check_image(one.image)
         async with await Wire.to({1: one, 2: two}[last_leader]) as wire:
             assert only_partition(await wire.ask(produce("of-1", batch_of(b"later")), 9)).error_code == 0
             assert await values_of(wire, "of-1", 3) == [b"on 1", b"on 2", b"later"]

@@ -16,6 +16,7 @@ import pytest
 from support.compacted import CompactedModel
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, create_topic, produce, settings
+from support.image_check import check_image
 from support.reading import only_partition, read_compacted
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
@@ -107,7 +108,7 @@ class _History:
         return record
 
     async def _check(self, node: Node) -> None:
-        node.image.check()
+        check_image(node.image)
         async with await Wire.to(node) as wire:
             missed = self.model.check(await read_compacted(wire, "t"))
             if missed:

@@ -7,6 +7,7 @@ from typing import Any
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from support.image_check import check_image
 from support.image_commands import compact, create, move, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import (
@@ -137,8 +138,8 @@ class Histories(RuleBasedStateMachine):
 
     @invariant()
     def the_images_agree_with_themselves_and_each_other(self) -> None:
-        self.live.check()
-        self.restored.check()
+        check_image(self.live)
+        check_image(self.restored)
         assert self.live.snapshot() == self.restored.snapshot()
 
     def teardown(self) -> None:

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.image_check import check_image
 from support.image_commands import create, register, roll, topic_id
 from support.image_log import started
 
 from walrusmq.broker.metadata.commands import decode_command, encode_command
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.image_check import check_image
 from walrusmq.consensus.metadata_log import SNAPSHOT_EVERY_ENTRIES
 from walrusmq.protocol.errors import KafkaError
 
@@ -73,7 +73,7 @@ async def test_5500_rollovers_survive_a_restart(tmp_path: Path) -> None:
         await metadata.propose_all(commands[first : first + 500])
     await metadata.log.stop()
     again = await started(tmp_path / "metadata")
-    again.image.check()
+    check_image(again.image)
     assert again.image.snapshot() == metadata.image.snapshot() == planned.snapshot()
     assert again.image.topics[topic_id(1)].partitions[0].open.id == 5501
     await again.log.stop()

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, produce, settings
+from support.image_check import check_image
 from support.reading import only_partition, read_all
 from support.seeds import seeds
 from support.waiting import PATIENCE_S
@@ -221,7 +222,7 @@ class _History:
                 assert numbers == list(range(client.sequence)), "each record of an idempotent producer once, in order"
 
     async def _check(self, node: Node) -> None:
-        node.image.check()
+        check_image(node.image)
         async with await Wire.to(node) as wire:
             for index, model in enumerate(self.partitions):
                 found = await read_all(wire, "t", partition=index, max_bytes=self.chance.choice([1, 1 << 20]))

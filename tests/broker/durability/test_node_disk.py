@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.image_check import check_image
 from support.reading import only_partition, read_all
 from support.waiting import until
 
@@ -203,7 +204,7 @@ async def test_a_failed_sync_acknowledges_nothing_and_rolls_over_at_the_last_syn
         assert await read_all(wire, "t") == [(number, b"%d" % number) for number in range(4)]
         assert (await readiness(node)) == (True, "ready\n")
     async with node_on(disk, tmp_path) as (node, wire):
-        node.image.check()
+        check_image(node.image)
         assert await read_all(wire, "t") == [(number, b"%d" % number) for number in range(4)]
 
 

@@ -13,6 +13,7 @@ import pytest
 from support.chains import no_rollover
 from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.embedded_clusters import put, roll, three_nodes
+from support.image_check import check_image
 from support.reading import only_partition, read_compacted
 from support.waiting import until
 
@@ -131,7 +132,7 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
                 await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
                 last[topic] = await write(node, topic, b"later")
             assert (await values_from(node, "used"))[0] == b"saved"
-            node.image.check()
+            check_image(node.image)
 
 
 async def test_only_the_first_start_on_a_copy_leaves_a_gap(tmp_path: Path) -> None:
@@ -168,7 +169,7 @@ async def test_a_partition_that_is_added_again_reuses_no_offset(tmp_path: Path) 
             wanted = CreatePartitionsTopic(name="used", count=2, assignments=None)
             await wire.ask(CreatePartitionsRequest(topics=[wanted], timeout_ms=10_000), 3)
             given.append(await write(node, "used", b"x", partition=1))
-            node.image.check()
+            check_image(node.image)
     assert all(now > before for before, now in zip(*given, strict=True))
 
 

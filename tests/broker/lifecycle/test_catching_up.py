@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.image_check import check_image
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import (
@@ -58,7 +59,7 @@ class Elsewhere:
 async def checked_node(tmp_path: Path, **settings: Any) -> AsyncIterator[tuple[Node, Wire]]:
     async with running_node(tmp_path, **settings) as node, await Wire.to(node) as wire:
         yield node, wire
-        node.image.check()
+        check_image(node.image)
 
 
 async def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:

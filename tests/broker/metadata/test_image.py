@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from support.image_check import check_image
 from support.image_commands import Applied, compact, create, move, register, roll, topic_id
 
 from walrusmq.broker.metadata.commands import (
@@ -144,7 +145,7 @@ def test_a_deleted_topic_is_gone_and_its_name_free() -> None:
     again = create(2)
     again.name = "topic-1"
     applied.apply(again)
-    image.check()
+    check_image(image)
 
 
 def test_partitions_are_added_once_however_often_they_are_proposed() -> None:
@@ -198,9 +199,9 @@ def test_a_segment_that_compaction_empties_is_removed_from_the_chain() -> None:
     assert applied.apply(compact(3, size_bytes=0)) is None
     assert (partition.sealed, partition.open.first_offset, partition.log_start_offset) == ([], 300, 0)
     assert applied.image.sealed_segment_count == 0
-    applied.image.check()
+    check_image(applied.image)
     sealed = applied.apply(roll(applied.image)).sealed
-    applied.image.check()
+    check_image(applied.image)
     assert applied.apply(MoveLogStart(topic_id=topic_id(1), partition=0, log_start_offset=400)) == (sealed,)
 
 
@@ -219,12 +220,12 @@ def test_an_empty_segment_is_dropped_when_the_leader_changes() -> None:
     partition = applied.image.topics[topic_id(1)].partitions[0]
     for leader in (2, 1, 2):
         applied.apply(roll(applied.image, entries=0, next_leader=leader, next_members=[leader]))
-        applied.image.check()
+        check_image(applied.image)
     assert (partition.sealed, applied.image.sealed_segment_count) == ([], 0)
     assert (partition.open.id, partition.open.leader, partition.open.leader_epoch) == (4, 2, 3)
     applied.apply(roll(applied.image, entries=0))
     assert [facts.id for facts in partition.sealed] == [4], "its leader has it open"
-    applied.image.check()
+    check_image(applied.image)
 
 
 def test_only_the_leader_can_roll_over() -> None:
@@ -283,7 +284,7 @@ def test_the_epoch_rises_with_a_new_leader_a_failover_or_a_recovery(reason: int,
     assert applied.image.led_counts == {next_leader: 1}
     in_place = applied.apply(roll(applied.image))
     assert (in_place.open.id, in_place.open.leader_epoch) == (4, epoch)
-    applied.image.check()
+    check_image(applied.image)
 
 
 def test_new_partitions_start_above_the_epochs_of_deleted_topics() -> None:
@@ -301,7 +302,7 @@ def test_new_partitions_start_above_the_epochs_of_deleted_topics() -> None:
     epoch = topic.partitions[0].open.leader_epoch
     assert applied.apply(roll(applied.image, 2)).open.leader_epoch == epoch
     assert applied.apply(roll(applied.image, 2, next_leader=2)).open.leader_epoch == epoch + 1
-    applied.image.check()
+    check_image(applied.image)
 
 
 def test_an_open_segment_records_the_incarnations_of_its_members() -> None:
@@ -335,7 +336,7 @@ def test_the_log_start_only_advances_and_drops_the_segments_below_it() -> None:
     assert partition.open.id == 6
     applied.apply(roll(applied.image))
     assert move(600) == [6]
-    applied.image.check()
+    check_image(applied.image)
     refused(applied, MoveLogStart(topic_id=topic_id(1), log_start_offset=-1), OffsetOutOfRange)
 
 
@@ -425,7 +426,7 @@ def test_a_sealed_segment_moves_once_and_only_if_the_target_has_not_restarted() 
     refused(applied, move(applied.image, 1, source=1, target=3), StaleMove)
     refused(applied, compact(1), StaleCompaction, "no longer on the leader")
     applied.apply(UnregisterNode(node_id=1, incarnation=1))
-    applied.image.check()
+    check_image(applied.image)
 
 
 def test_a_compaction_from_the_previous_holder_of_a_segment_is_rejected() -> None:

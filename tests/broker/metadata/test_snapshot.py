@@ -8,6 +8,7 @@ import tracemalloc
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.image_check import check_image
 from support.image_commands import Applied, compact, create, register, roll
 
 from walrusmq.broker.metadata.commands import EndSession
@@ -33,13 +34,13 @@ def rich_image() -> ClusterImage:
 def test_an_empty_image_is_restored_as_empty() -> None:
     image = ClusterImage.restore(ClusterImage().snapshot())
     assert (image.applied_index, image.nodes, image.topics) == (0, {}, {})
-    image.check()
+    check_image(image)
 
 
 def test_an_image_is_restored_as_it_was() -> None:
     image = rich_image()
     again = ClusterImage.restore(image.snapshot())
-    again.check()
+    check_image(again)
     for name in ("applied_index", "feature_level", "next_producer_id", "nodes", "topics", "topics_by_name"):
         assert getattr(again, name) == getattr(image, name)
     assert (again.partition_count, again.sealed_segment_count) == (3, 3)
@@ -126,6 +127,6 @@ def test_a_chain_of_5500_segments_is_kept_and_restored_whole() -> None:
     for _ in range(5500):
         applied.apply(roll(applied.image, entries=1))
     image = ClusterImage.restore(applied.image.snapshot())
-    image.check()
+    check_image(image)
     assert image.sealed_segment_count == 5500
     assert image.topics_by_name["topic-1"].partitions[0].open.first_offset == 5500

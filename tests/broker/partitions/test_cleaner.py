@@ -16,6 +16,7 @@ import pytest
 from support.chains import sealed_of
 from support.clocks import MovedClock
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.image_check import check_image
 from support.reading import only_partition, read_compacted
 from support.waiting import until
 
@@ -140,7 +141,7 @@ async def test_the_last_value_of_each_key_stays_and_counts_stay_exact(tmp_path: 
         # the previous value of k0 stays until the segment with the new one is sealed
         assert [offset for offset, key, _ in await contents(wire) if key.startswith("k")] == [54, 56, 58, 60]
         assert [(facts.first_offset, facts.end_offset) for facts in sealed_of(node, "t")][-1:] == counts[-1:]
-        node.image.check()
+        check_image(node.image)
         found = await contents(wire)
     async with a_node(tmp_path) as (node, wire):
         assert await contents(wire) == found
@@ -171,10 +172,10 @@ async def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> N
         assert await offset_at(wire, -2) == (0, -1), "the log start is unchanged"
         await put(wire, ("k", "5"))
         await until(lambda: logs_in(tmp_path) == ["0000000005.log", "0000000006.log"])
-        node.image.check()
+        check_image(node.image)
     async with a_node(tmp_path) as (node, wire):
         assert await contents(wire) == [(4, "k", "4"), (5, "k", "5")]
-        node.image.check()
+        check_image(node.image)
 
 
 async def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction(tmp_path: Path) -> None:

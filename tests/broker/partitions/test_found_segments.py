@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node
+from support.image_check import check_image
 from support.reading import only_partition, read_compacted
 
 from walrusmq.broker.node import Node
@@ -51,7 +52,7 @@ async def test_segments_missing_from_the_metadata_are_recovered(
         assert node.led.by_name["t"][0].leader_epoch > epoch
         assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
         assert node.monitoring.readiness.warnings() == []
-        node.image.check()
+        check_image(node.image)
     assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text
 
 

@@ -15,6 +15,7 @@ from support.chains import sealed_of
 from support.clocks import MovedClock
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.image_check import check_image
 from support.reading import only_partition, read_all
 from support.waiting import until
 
@@ -161,7 +162,7 @@ async def test_an_open_segment_with_only_deleted_records_is_removed_once_sealed(
         await until(lambda: [path.name for path in folder.glob("*.log")] == ["0000000002.log"])
         assert (log_start(node), sealed_of(node, "t")) == (3, [])
         assert [offset for offset, _ in await read_all(wire, "t", offset=3)] == [3]
-        node.image.check()
+        check_image(node.image)
 
 
 async def test_a_topic_without_limits_loses_nothing(tmp_path: Path) -> None:
