@@ -36,7 +36,7 @@ from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPendin
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.missing_codecs import warn_of
 from walrusmq.segments.partition import Appended, Partition
-from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared
+from walrusmq.segments.preparation import checked, is_out_of_time, needs_preparation, prepared, time_to_check
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
 
 logger = logging.getLogger("walrusmq.segments")
@@ -275,7 +275,8 @@ class AppendQueue:
         batches = line.unpacking[sender]
         while batches:
             waiting = batches[0]
-            config, now_ms = line.partition.config, self._now_ms()
+            config = line.partition.config
+            now_ms = time_to_check(waiting.batch, config, self._now_ms(), line.partition.shared.clients_now_ms)
             if needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms):
                 work = partial(_unpacked, waiting.batch, config, now_ms)
                 self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))

@@ -42,6 +42,7 @@ from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Produ
 from walrusmq.segments.log.recovery import Recovery
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
 from walrusmq.segments.partition_log import PartitionLog
+from walrusmq.segments.preparation import time_to_check
 from walrusmq.segments.reading import ReadEnds
 from walrusmq.segments.shared import Shared
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
@@ -204,9 +205,10 @@ class Partition(PartitionLog):
         if self._stamps:
             set_log_append_time(batch, now_ms)
             append_time_ms = max_timestamp = now_ms
-        elif max_timestamp > now_ms + self._after_max_ms or (
-            base_timestamp < now_ms - self._before_max_ms and base_timestamp != -1
-        ):
+        elif (
+            max_timestamp > now_ms + self._after_max_ms
+            or (base_timestamp < now_ms - self._before_max_ms and base_timestamp != -1)
+        ) and time_to_check(batch, self._config, now_ms, self.shared.clients_now_ms) == now_ms:
             raise InvalidTimestamp(
                 f"{self} refuses timestamps {base_timestamp} to {max_timestamp}: the time is {now_ms}"
             )

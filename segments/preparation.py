@@ -7,6 +7,8 @@ Kafka's (4.4). As in Kafka, the header gets the largest timestamp of its records
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, InvalidTimestamp, KafkaError, MessageTooLarge
 from walrusmq.protocol.records.header import (
     HEADER_BYTES,
@@ -59,6 +61,14 @@ def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
         return False
     header, (least, most) = parse_header(batch), _times(config, now_ms)
     return header.max_timestamp > most or (header.base_timestamp < least and header.base_timestamp != NO_TIMESTAMP)
+
+
+def time_to_check(batch: memoryview, config: LogConfig, now_ms: int, clients_now_ms: Callable[[], int] | None) -> int:
+    """The time to check a batch's timestamps against: the node's, unless they only fit the clients' clock."""
+    if clients_now_ms is None or not is_out_of_time(batch, config, now_ms):
+        return now_ms
+    other_ms = clients_now_ms()
+    return now_ms if is_out_of_time(batch, config, other_ms) else other_ms
 
 
 def checked(batch: memoryview, config: LogConfig) -> memoryview:

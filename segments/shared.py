@@ -5,6 +5,7 @@ So one partition's bad file doesn't affect another.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from walrusmq.runtime.background import Background
@@ -65,6 +66,8 @@ class Shared:
     ) -> None:
         self.files = files
         self.clock = clock
+        self.clients_now_ms: Callable[[], int] | None = None
+        """A second clock that timestamps may fit. The test kit sets it, because tests freeze their clients' time."""
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = StoreCounters()

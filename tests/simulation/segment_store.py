@@ -82,7 +82,7 @@ class SimulatedPartition:
     ) -> None:  # fmt: skip
         self.topic, self.topic_id, self.index, self.config = topic, topic_id, index, config
         self.store = store
-        self.shared = SimpleNamespace(clock=store)
+        self.shared = SimpleNamespace(clock=store, clients_now_ms=None)
         self.chain = SimpleNamespace(sealed=list(sealed))
         self.log = SimpleNamespace(facts=opened, is_rewound=False, lacks_file=False)
         self.producers = Producers()

@@ -17,6 +17,7 @@ from confluent_kafka import Consumer, Producer
 from freezegun import freeze_time
 from support.waiting import PROCESS_PATIENCE_S
 
+from walrusmq.client import BrokerError
 from walrusmq.testing import Broker, Cluster, broker_thread
 
 PAST, FUTURE = datetime(2020, 1, 1, tzinfo=UTC), datetime(2090, 1, 1, tzinfo=UTC)
@@ -52,6 +53,21 @@ def test_brokers_go_by_the_real_clock(clock: str) -> None:
             broker.clock.advance(days=8)
             broker.apply_retention()
             assert broker.records("orders") == []
+
+
+@pytest.mark.parametrize("clock", ["freezegun, past", "freezegun, future, ticking", "time-machine, future"])
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_a_timestamp_may_fit_the_real_clock_or_the_tests(clock: str, policy: str) -> None:
+    real_ms = int(time.time() * 1000)
+    with Broker() as broker, CLOCKS[clock]():
+        broker.create_topic("usual", cleanup_policy=policy)
+        broker.create_topic("strict", message_timestamp_before_max_ms="10m", message_timestamp_after_max_ms="10m")
+        frozen_ms = int(datetime.now().timestamp() * 1000)
+        for topic, too_much_ms in (("usual", 7_200_000), ("strict", 1_200_000), ("strict", -1_200_000)):
+            for at_ms in (real_ms, frozen_ms):
+                broker.send(topic, b"1", key=b"a", timestamp_ms=at_ms)
+            with pytest.raises(BrokerError, match="INVALID_TIMESTAMP"):
+                broker.send(topic, b"1", key=b"a", timestamp_ms=max(real_ms, frozen_ms) + too_much_ms)
 
 
 def test_a_jump_of_the_clock_ends_no_lease_and_no_session() -> None:

@@ -301,6 +301,7 @@ class Broker(Contents):
         addresses = self._addresses or self._reserve_addresses()
         settings = Settings.load({**self._settings, **addresses, "data.dir": folder})
         node = Node(settings, files=self._disk, clock=self.clock, new_route=self._plan.new_route)
+        node.store.shared.clients_now_ms = self.clock._clients_now_ms
         await node.start()
         assert node.internal_address is not None, "a running node has an internal listener"
         self._addresses = {

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import ctypes
+import datetime
 import time
-from datetime import timedelta
 
 from walrusmq.runtime.clock import SystemClock
 
@@ -33,9 +33,13 @@ class Clock(SystemClock):
         """Milliseconds since 1970."""
         return real_now_ms() + self._ahead_ms
 
+    def _clients_now_ms(self) -> int:
+        """The same by the test's clock. It uses ``datetime``, since freezegun gives some callers the real ``time``."""
+        return int(datetime.datetime.now().timestamp() * 1000) + self._ahead_ms
+
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Move the broker's time forward."""
-        by = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
-        if by < timedelta(0):
+        by = datetime.timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+        if by < datetime.timedelta(0):
             raise ValueError("the broker's time only moves forward")
         self._ahead_ms += round(by.total_seconds() * 1000)
