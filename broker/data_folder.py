@@ -18,7 +18,7 @@ from pathlib import Path
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
-from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored
+from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored, add_empty_logs
 from walrusmq.segments.stamps import STAMP_FILE
 
 #: The format that this version writes, and the newest that it reads.
@@ -140,6 +140,7 @@ class DataFolder:
         if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
             return
         if files.exists(metadata) and files.listdir(metadata):
+            add_empty_logs(files, str(self.path))
             identity.has_zero_epochs = True
             self._write_identity(identity)
 

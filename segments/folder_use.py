@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_whole
-from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.log.checkpoint import MARKER_FILE, read_marker
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
 from walrusmq.segments.stamps import is_copy, is_other_id, mark_as_copy, stamp
 
 logger = logging.getLogger("walrusmq.segments")
@@ -32,6 +33,22 @@ def note_use(files: Files, folder: str) -> bool:
     if use != last_use:
         write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
     return not boot_id or last_use is None or last_use[0] != boot_id
+
+
+def add_empty_logs(files: Files, folder: str) -> None:
+    """Give a folder of the first release the logs of its empty open segments, or they count as lost. Raises OSError."""
+    topics, points = f"{folder}/{TOPICS_FOLDER}", read_marker(files, folder)
+    for key in map(parse_folder_name, files.listdir(topics) if files.exists(topics) else ()):
+        if key is None or (key in points and points[key].position):
+            continue
+        partition = PartitionFolder(files, topics, "", *key)
+        try:
+            last = max(partition.segment_ids(), default=1)
+            if partition.had_log(last) and last not in dict(partition.logs()):
+                files.close(files.open(partition.file(last, LOG), create=True))
+                files.sync_folder(partition.path)
+        except OSError as error:  # one partition's bad folder must not stop the node
+            logger.warning("%s couldn't be given an empty log: %s", partition.path, error)
 
 
 def _last_use(files: Files, folder: str) -> tuple[str, str] | None:

@@ -90,13 +90,17 @@ Points = dict[tuple[bytes, int], TrustedPoint]
 
 def take_marker(files: Files, folder: str) -> Points:
     """Read and remove the marker of the last shutdown, if that was clean. Raises OSError."""
-    path = f"{folder}/{MARKER_FILE}"
-    data = read_whole(files, path)
-    if data is None:
-        return {}
-    files.unlink(path)
-    files.sync_folder(folder)
-    payload = unwrap(_MARKER_KIND, _VERSION, data)
+    points, path = read_marker(files, folder), f"{folder}/{MARKER_FILE}"
+    if files.exists(path):
+        files.unlink(path)
+        files.sync_folder(folder)
+    return points
+
+
+def read_marker(files: Files, folder: str) -> Points:
+    """The ends in the marker of the last shutdown, if there is one. Raises OSError."""
+    data = read_whole(files, f"{folder}/{MARKER_FILE}")
+    payload = unwrap(_MARKER_KIND, _VERSION, data) if data else None
     points: Points = {}
     at = 0
     while payload is not None and at < len(payload):

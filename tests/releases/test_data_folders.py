@@ -27,11 +27,24 @@ async def test_no_release_is_missing():
 @pytest.mark.parametrize(("release", "name"), FOLDERS)
 async def test_a_released_folder_has_the_same_records_configs_offsets_and_epochs(tmp_path, caplog, release, name):
     folder = unpack(release, name, tmp_path / "data")
-    for _ in ("after the upgrade", "after a restart"):
+    for when in ("after the upgrade", "after a restart", "after a crash"):
+        if when == "after a crash":
+            (folder / "segments.clean").unlink()
         found = await served(release, folder)
         for section, expected in expectation(release)["contents"].items():
             assert found[section] == expected, section
     assert "restored or copied" not in caplog.text
+    assert "is gone" not in caplog.text
+
+
+@pytest.mark.parametrize("is_backup", [False, True])
+async def test_the_first_release_had_no_empty_logs_but_a_lost_one_is_reported(tmp_path, caplog, is_backup):
+    folder = unpack("2ec800d", "stopped", tmp_path / "data")
+    lost = ["topics/39219cb4c37f4395bf7d4fdd075b5ef9-0/0000000002.log"]
+    for name in ["lock", "segments.clean"] if is_backup else lost:
+        (folder / name).unlink()
+    async with running_node(folder, clock=MovedClock(expectation("2ec800d")["now_ms"])):
+        assert caplog.text.count("is gone") == (0 if is_backup else 1)
 
 
 @pytest.mark.parametrize(("release", "name"), [each for each in FOLDERS if expectation(each[0])["last_batches"]])
