@@ -18,6 +18,8 @@ VECTOR_SUFFIXES = (".jsonl", ".jsonl.gz")
 
 FAILED = 1
 BAD_INPUT = 2
+MAX_VERSION_DIGITS = 5
+"""A version has 16 bits."""
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -90,7 +92,7 @@ def show_api(name: str, version: str) -> int:
     if not classes:
         known = ", ".join([*(api.name for api in API_BY_KEY.values()), *MESSAGES_BY_NAME])
         return _refuse(f"no API {name!r} is declared; known APIs: {known}")
-    if not version.isdecimal():
+    if not version.isdecimal() or len(version) > MAX_VERSION_DIGITS:
         return _refuse(f"{version!r} isn't a version")
     try:
         tables = [field_table(cls, int(version)) for cls in classes]

@@ -80,5 +80,5 @@ async def test_asking_for_offsets_creates_no_topic(bootstrap: str, topic: str) -
             await admin.find_offsets(topic, partitions=[0])
         assert topic not in await admin.list_topics()
         await admin.create_topic(topic, partitions=1)
-        with pytest.raises(BrokerError, match="has 1 partitions"):
+        with pytest.raises(BrokerError, match="has 1 partition,"):
             await admin.find_offsets(topic, partitions=[1])

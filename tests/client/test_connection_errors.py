@@ -189,7 +189,7 @@ async def test_a_delivery_timeout_reports_its_cause(tmp_path: Path, caplog: pyte
         await asyncio.to_thread(broker.kill)
         with pytest.raises(ConnectError, match="nothing listens there"):
             await producer.send("t", b"x")
-    assert "records for t weren't delivered" in caplog.text
+    assert "1 record for 't' wasn't delivered" in caplog.text
 
 
 async def test_addresses_that_never_answer_do_not_hold_up_one_that_does(

@@ -149,7 +149,7 @@ async def test_a_collected_producer_says_what_is_left_and_still_delivers(bootstr
     del producer
     gc.collect()
     assert "garbage collected with 3 records undelivered" in caplog.text
-    assert "nobody has seen that 1 records failed" in caplog.text
+    assert "nobody has seen that 1 record failed" in caplog.text
     await asyncio.gather(*deliveries)
 
 

@@ -98,6 +98,7 @@ def test_show_prints_a_single_message_by_its_name(name: str, capsys: pytest.Capt
         ("Prodduce", "9", "no API 'Prodduce' is declared; known APIs: Produce, Fetch"),
         ("Produce", "2", "Produce has versions 3 to 13, not 2"),
         ("Produce", "nine", "'nine' isn't a version"),
+        pytest.param("Produce", "9" * 5000, "isn't a version", id="thousands of digits"),
         ("Produce", "-1", "'-1' isn't a version"),
     ],
 )

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 
 from walrusmq.client.batch import ANONYMOUS, CLOSED, Batch, Delivery, Identity, Losses, PartitionQueue
 from walrusmq.client.encoding import NO_HEADERS, Fields, one_by_one, size_of
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import ClientError, counted
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.partitioner import partition_for
 
@@ -341,7 +341,7 @@ class Accumulator:
             part.finish(error)
             self.losses.add(part)
         if culprits:
-            log.error("%d records for %s weren't delivered: %s", len(culprits), queue, next(iter(culprits.values())))
+            _log_undelivered(len(culprits), f" for {queue}", next(iter(culprits.values())))
 
     def succeed(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
         """The broker has stored a batch."""
@@ -373,7 +373,7 @@ class Accumulator:
         """Fail everything that is left."""
         self._end_run()
         if count := self.count:
-            log.error("%d records weren't delivered: %s", count, error)
+            _log_undelivered(count, "", error)
         for batch in self._unfinished:
             batch.finish(error)
             self.losses.add(batch)
@@ -387,7 +387,7 @@ class Accumulator:
         return losses.first_error()
 
     def _give_up(self, batch: Batch, error: BaseException) -> None:
-        log.error("%d records for %s weren't delivered: %s", batch.count, batch.queue, error)
+        _log_undelivered(batch.count, f" for {batch.queue}", error)
         batch.finish(error)
         self.losses.add(batch)
 
@@ -401,3 +401,7 @@ class Accumulator:
         queue.in_flight = None
         if queue.batches:
             self.ready[queue] = None
+
+
+def _log_undelivered(count: int, where: str, error: BaseException) -> None:
+    log.error("%s%s %s delivered: %s", counted(count, "record"), where, "wasn't" if count == 1 else "weren't", error)

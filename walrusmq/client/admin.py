@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
-from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, the_one
+from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, counted, the_one
 from walrusmq.client.metadata import Node, TopicPartition, can_name_a_topic
 from walrusmq.client.offsets import Moment, find_offsets, timestamp_of
 from walrusmq.protocol.error_codes import ErrorCode
@@ -351,7 +351,7 @@ class Admin(AsyncioOnly):
         wanted = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
         for where in wanted:
             if where.partition not in present:
-                message = f"{topic} has {len(present)} partitions, numbered from 0"
+                message = f"{topic} has {counted(len(present), 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
         return await find_offsets(self._cluster, dict.fromkeys(wanted, timestamp))
 

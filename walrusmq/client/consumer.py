@@ -13,7 +13,7 @@ from typing import Any, Generic, Self, TypeVar
 from walrusmq.client.background_jobs import watched
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import fetch_committed
-from walrusmq.client.errors import AsyncioOnly, BrokerError, Closed, Unreadable, check_positive
+from walrusmq.client.errors import AsyncioOnly, BrokerError, Closed, Unreadable, check_positive, counted
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.group import Group
 from walrusmq.client.listeners import Listener, Listeners
@@ -241,7 +241,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         topics = await self._subscribe({where.topic for where in new})
         for where in new:
             if not 0 <= where.partition < (count := len(topics[where.topic].leaders)):
-                message = f"{where.topic} has {count} partitions, numbered from 0"
+                message = f"{where.topic} has {counted(count, 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
         reader.topics.follow(())
         reader.drop(positions.keys() - wanted)

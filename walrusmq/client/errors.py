@@ -10,6 +10,11 @@ from walrusmq.protocol.error_codes import ErrorCode
 T = TypeVar("T")
 
 
+def counted(number: int, thing: str) -> str:
+    """``1 record``, ``2 records``."""
+    return f"{number} {thing}{'' if number == 1 else 's'}"
+
+
 class ClientError(Exception):
     """The base of all errors that the clients raise, except for wrong arguments (TypeError, ValueError)."""
 

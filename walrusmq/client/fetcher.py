@@ -10,7 +10,7 @@ from functools import partial
 
 from walrusmq.client.background_jobs import BackgroundJobs, guarded
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
 from walrusmq.client.fetch_session import LAST_VERSION_WITH_NAMES, MAX_WAIT_MS, FetchSession
 from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
@@ -267,7 +267,8 @@ class Fetcher:
         """Keep looking for deleted partitions. That is an outage only if nothing else is left to read."""
         if new := [position for position in gone if not position.is_gone]:
             topics = ", ".join(sorted({position.where.topic for position in new}))
-            log.warning("%d partitions of %s were deleted: reading goes on if they are created again", len(new), topics)
+            what = f"{counted(len(new), 'partition')} of {topics} {'was' if len(new) == 1 else 'were'}"
+            log.warning("%s deleted: reading goes on if the topic is created again", what)
             self.topics_changed.set()
         for position in gone:
             position.is_gone = True

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from walrusmq.client.connection import SILENCE_S
-from walrusmq.client.errors import ClientError
+from walrusmq.client.errors import ClientError, counted
 
 CHECK_S = 0.25
 
@@ -61,7 +61,7 @@ class Outages:
         oldest = next(iter(self._outages.values()), None)
         is_fatal = oldest is not None and self._timeout_s is not None and now - oldest.began >= self._timeout_s
         if lasting:
-            more = f" (and {len(lasting) - 1} more failures)" if len(lasting) > 1 else ""
+            more = f" (and {counted(len(lasting) - 1, 'more failure')})" if len(lasting) > 1 else ""
             log.warning("the consumer has to wait: %s%s", lasting[0].problem, more)
             for each in lasting:
                 each.is_logged = True

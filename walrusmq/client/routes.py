@@ -33,6 +33,8 @@ SMALL_REQUEST_BYTES = 4096
 """No broker hangs up because of a request of this size."""
 USUAL_REQUEST_LIMIT_BYTES = 100 << 20
 """Kafka's default for socket.request.max.bytes. It is assumed for a broker that doesn't show its settings."""
+MAX_LIMIT_DIGITS = 10
+"""That setting has 32 bits."""
 BROKER = 4
 """The kind of resource in DescribeConfigs."""
 
@@ -160,7 +162,8 @@ class Routes:
         except ConnectError:  # if the node is down, the next attempt to send will say so
             return USUAL_REQUEST_LIMIT_BYTES
         values = (each.value or "" for result in response.results for each in result.configs if each.name == name)
-        return next((int(value) for value in values if value.isdecimal()), USUAL_REQUEST_LIMIT_BYTES)
+        limits = (int(value) for value in values if value.isdecimal() and len(value) <= MAX_LIMIT_DIGITS)
+        return next(limits, USUAL_REQUEST_LIMIT_BYTES)
 
     async def _keep_up(self) -> None:
         """Forget idle topics, and look for new partitions of the others."""

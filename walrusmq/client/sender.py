@@ -11,7 +11,7 @@ from walrusmq.client.background_jobs import guarded
 from walrusmq.client.batch import Batch, PartitionQueue
 from walrusmq.client.cluster import FIRST_BACKOFF_S, LAST_BACKOFF_S, Cluster
 from walrusmq.client.connection import Connection
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, Timeout, counted
 from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.routes import LEADERS, UPKEEP, Routes
 from walrusmq.protocol.error_codes import ErrorCode
@@ -308,7 +308,7 @@ class Sender:
                 metadata.forget(queue.topic)  # the only sign of a new topic with the old name and the same leader
             self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
             return
-        error = BrokerError(code, f"{batch.count} records for {queue}", result.error_message)
+        error = BrokerError(code, f"{counted(batch.count, 'record')} for {queue}", result.error_message)
         if error.code in CONTENT_REFUSED:
             what = f"a record for {queue}"
             culprits: dict[int, ClientError] = {

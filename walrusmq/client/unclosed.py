@@ -11,7 +11,7 @@ from contextlib import suppress
 from weakref import WeakSet
 
 from walrusmq.client.accumulator import Accumulator
-from walrusmq.client.errors import Closed
+from walrusmq.client.errors import Closed, counted
 
 log = logging.getLogger("walrusmq.client")
 
@@ -63,9 +63,11 @@ class Watch:
             return
         losses = self._accumulator.losses
         if pending := self._accumulator.count:
-            log.error("%s with %d records undelivered: use `async with`, or await the producer's close()", why, pending)
+            left = counted(pending, "record")
+            log.error("%s with %s undelivered: use `async with`, or await the producer's close()", why, left)
         if losses.count:
-            log.error("%s, and nobody has seen that %d records failed: %s", why, losses.count, losses.first_error())
+            lost = counted(losses.count, "record")
+            log.error("%s, and nobody has seen that %s failed: %s", why, lost, losses.first_error())
 
     def _disown(self) -> None:
         self.is_forked = True
