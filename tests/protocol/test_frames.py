@@ -14,6 +14,7 @@ from walrusmq.protocol.frames import (
     RequestHeader,
     ResponseHeader,
     decode_request_header,
+    decode_response,
     encode_response_header,
     read_frame_size,
     request_header_version,
@@ -110,6 +111,13 @@ def test_frames_stay_whole_however_they_arrive(bodies: list[bytes], read_bytes: 
             reader.skip()
             expected[len(found)] = b""
     assert found == expected
+
+
+def test_the_response_to_another_request_is_refused() -> None:
+    frame = encode_response_header(7, False) + bytes(2)  # Heartbeat v0
+    assert decode_response(frame, 12, 0, 7)[1] == len(frame)
+    with pytest.raises(MalformedMessage, match="request 7, not to 8"):
+        decode_response(frame, 12, 0, 8)
 
 
 class OpenFile:

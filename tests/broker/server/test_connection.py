@@ -17,7 +17,9 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.reading import only_partition, read_all
 from support.waiting import until
 
+from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.broker.server.response_writer import HAS_SENDFILE
+from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.fetch import FetchRequest
 
@@ -53,6 +55,19 @@ async def test_a_request_behind_a_waiting_fetch_is_answered_after_it(tmp_path: P
         answer = await wire.receive(waiting, 12)
         assert answer.responses[0].partitions[0].records in (b"", None)
         assert (await wire.receive(HELLO, 3)).error_code == 0
+
+
+async def test_behind_an_unsynced_produce_a_ready_response_waits_and_other_requests_do_not_begin(tmp_path):
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", batch_of(b"x")), 9)
+        requests = [produce("t", batch_of(b"y")), produce("unknown", batch_of(b"z")), fetch("t", 0)]
+        with disk.held("fdatasync"):
+            wire.writer.write(b"".join(wire.frame(request, 9) for request in requests))
+            await until(lambda: node.metrics.requests[PRODUCE_KEY] == 3)
+        stored, refused, fetched = [only_partition(await wire.receive(request, 9)) for request in requests]
+        assert (stored.error_code, refused.error_code, fetched.high_watermark) == (0, 3, 2)
 
 
 async def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:
@@ -164,6 +179,19 @@ async def test_an_invalid_frame_closes_the_connection_with_one_log_line(
         assert await is_served(node)
 
 
+@pytest.mark.parametrize("first_bytes", [0, 2], ids=["whole", "its size in pieces"])
+async def test_the_frame_limit_is_exact_however_a_frame_arrives(tmp_path, first_bytes):
+    async with running_node(tmp_path, socket_request_max_bytes=4096) as node, await Wire.to(node) as wire:
+        wire.client_id += "x" * (4 + 4096 - len(wire.frame(HELLO, 3)))
+        assert (await wire.ask(HELLO, 3)).error_code == 0
+        wire.client_id += "x"
+        frame, (connection,) = wire.frame(HELLO, 3), node.listener.connections
+        wire.writer.write(frame[:first_bytes])
+        await until(lambda: connection.is_mid_frame or not first_bytes)
+        wire.writer.write(frame[first_bytes : 4 if first_bytes else None])
+        assert await wire.is_closed_by_peer()
+
+
 async def test_an_oversized_frame_cannot_smuggle_in_a_request(tmp_path: Path) -> None:
     """A frame inside the payload of an oversized frame must not be executed."""
 
@@ -189,6 +217,11 @@ async def test_a_client_that_never_reads_is_paused_and_does_not_affect_others(tm
         await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
         assert node.listener.memory.used_bytes < 8 << 20
         assert await is_served(node)
+        await until(lambda: any(connection.outgoing.is_paused for connection in node.listener.connections))
+        unsent = [part for connection in node.listener.connections for part in connection.outgoing.parts]
+        (handle,) = {part.handle for part in unsent if type(part) is FileRegion}
+        deaf.writer.transport.abort()
+        await until(lambda: not handle.is_pinned)
 
 
 async def test_a_frame_is_not_allocated_in_full_before_it_arrives(tmp_path: Path) -> None:
@@ -238,8 +271,8 @@ async def test_memory_for_partial_requests_is_limited_and_small_requests_still_w
         hungry = [await Wire.to(node) for _ in range(8)]
         for wire in hungry:
             wire.writer.write(struct.pack(">i", 50_000_000) + bytes(4 << 20))
-        await until(lambda: node.listener.memory.used_bytes > limit)
-        assert node.listener.memory.used_bytes <= 4 * limit
+        await until(lambda: sum(not each._is_reading for each in node.listener.connections) == len(hungry))
+        assert limit < node.listener.memory.used_bytes <= 4 * limit
         assert await is_served(node)
         for wire in hungry:
             wire.writer.close()
@@ -261,6 +294,12 @@ async def test_requests_beyond_the_unanswered_limit_wait(tmp_path: Path, limit: 
             assert answer.responses[0].partition_responses[0].base_offset == number
         (connection,) = node.listener.connections
         assert (connection.outgoing.unanswered_bytes, node.listener.memory.used_bytes) == (0, 0)
+
+
+async def test_a_long_request_gives_its_memory_back(tmp_path):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await wire.ask(produce("unknown", batch_of(bytes(5_000_000))), 9)
+        assert node.listener.memory.used_bytes == 0
 
 
 async def test_the_node_survives_random_bytes(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
