@@ -99,7 +99,10 @@ class Dispatcher:
                 return
             if outcome is not None:
                 self._request_counts[repeated.route.api_key] += 1
-                self._respond(connection, None, repeated.route, repeated.correlation_id, end - start, outcome)
+                if type(outcome) is bytes:  # nearly every Produce request, so it is worth saving a call
+                    connection.outgoing.add([outcome])
+                else:
+                    self._respond(connection, None, repeated.route, repeated.correlation_id, end - start, outcome)
                 return
         self._serve(connection, view[start:end])
 
