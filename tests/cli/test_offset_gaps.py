@@ -51,6 +51,8 @@ async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):
         for group, first in ((None, 0), ("late", 1)):
             address = "{}:{}".format(*node.listen_address)
             async with Consumer(address, "t", group=group, auto_offset_reset="earliest") as consumer:
-                assert [each.value.decode() async for each in consumer.read(until="end")] == values[first:]
+                assert (await consumer.getone()).value.decode() == values[first]
+                assert [*(await consumer.lag()).values()] == [len(values[first + 1 :])]
+                assert [each.value.decode() async for each in consumer.read(until="end")] == values[first + 1 :]
                 assert sum((await consumer.lag()).values()) == 0
         assert [each["lag"] for each in json.loads(await said("groups", "list", "--json"))] == [0, 0]

@@ -217,7 +217,7 @@ class Partitions:
     async def _add(self, consumer: Consumer, new: set[TopicPartition]) -> None:
         offset, last = self._start
         ends = await consumer.end_offsets(new)  # this also waits for a leader that has just died
-        gaps = await find_gaps(self._admin, self._topics) if last else {}
+        gaps = await find_gaps(self._admin.describe_segments, self._topics) if last else {}
         old = consumer.assignment()
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")

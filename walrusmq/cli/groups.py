@@ -49,7 +49,7 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         states = await admin.list_groups()
         offsets = dict(zip(states, await asyncio.gather(*(_offsets(admin, name) for name in states)), strict=True))
         ends = await _ends(admin, {where.topic for each in offsets.values() for where in each or ()})
-        gaps = await find_gaps(admin, (where.topic for where in ends))
+        gaps = await find_gaps(admin.describe_segments, (where.topic for where in ends))
     rows: list[dict[str, Any]] = [
         {
             "group": name,
@@ -84,7 +84,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         offsets = await admin.group_offsets(name)
         readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
         ends = await _ends(admin, {where.topic for where in (*offsets, *readers)})
-        gaps = await find_gaps(admin, (where.topic for where in ends))
+        gaps = await find_gaps(admin.describe_segments, (where.topic for where in ends))
     partitions = [
         {
             "topic": where.topic,

@@ -140,7 +140,7 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
 
     async with Admin(bootstrap) as admin:
         described = [await _facts(admin, await existing(admin, name)) for name in names]
-        gaps = {} if as_json else await find_gaps(admin, names)
+        gaps = {} if as_json else await find_gaps(admin.describe_segments, names)
     if as_json:
         click.echo(json.dumps(described, indent=2))
         return

@@ -13,7 +13,8 @@ from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
 from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, counted, the_one
 from walrusmq.client.metadata import Node, TopicPartition, can_name_a_topic
-from walrusmq.client.offsets import Moment, find_offsets, timestamp_of
+from walrusmq.client.offsets import Moment, find_offsets, find_segments, timestamp_of
+from walrusmq.client.offsets import Segment as Segment
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import MalformedMessage, UnsupportedVersion
 from walrusmq.protocol.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
@@ -22,11 +23,6 @@ from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from walrusmq.protocol.messages.describe_groups import DescribeGroupsRequest
-from walrusmq.protocol.messages.describe_topic_partitions import (
-    DescribeTopicPartitionsRequest,
-    SegmentDetails,
-    TopicRequest,
-)
 from walrusmq.protocol.messages.incremental_alter_configs import (
     AlterableConfig,
     AlterConfigsResource,
@@ -82,21 +78,6 @@ class Config(NamedTuple):
     value: str | None
     is_default: bool
     documentation: str | None
-
-
-class Segment(NamedTuple):
-    """A part of a partition's log, as WalrusMQ stores it. ``end_offset`` is None while it is open.
-
-    ``leader`` is the node that leads or led it, and ``nodes`` are those that store it.
-    """
-
-    partition: int
-    number: int
-    leader: int
-    first_offset: int
-    end_offset: int | None
-    size_bytes: int
-    nodes: tuple[int, ...]
 
 
 class ClusterDescription(NamedTuple):
@@ -365,26 +346,9 @@ class Admin(AsyncioOnly):
         >>> segment.first_offset, segment.end_offset
         (0, None)
         """
-        try:
-            return await self._retry(f"describing topic {topic}", lambda: self._find_segments(topic))
-        except ConnectError as error:
-            if error.reason != ConnectError.VERSION:
-                raise
-        await self.describe_topics(topic)  # a Kafka that lacks the request still knows whether the topic exists
-        return []
-
-    async def _find_segments(self, topic: str) -> list[Segment]:
-        segments: list[Segment] = []
-        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
-        while True:
-            response = await self._cluster.ask(request)
-            for found in response.topics:
-                check(found.error_code, f"topic {topic}")
-                for part in found.partitions:
-                    segments += [_segment(part.partition_index, each) for each in part.segments]
-            request.cursor = response.next_cursor
-            if request.cursor is None:
-                return segments
+        if not (segments := await find_segments(self._cluster, topic)):
+            await self.describe_topics(topic)  # a Kafka that lacks the request still knows whether the topic exists
+        return segments
 
     @bounded
     async def list_groups(self) -> dict[str, str]:
@@ -483,16 +447,3 @@ def _member(found: Any, protocol_type: str) -> MemberDescription:
         log.warning("the assignment of member %s can't be read: %s", found.member_id, error)
         partitions = ()
     return MemberDescription(found.member_id, found.group_instance_id, found.client_id, found.client_host, partitions)
-
-
-def _segment(partition: int, found: SegmentDetails) -> Segment:
-    end_offset = None if found.end_offset < 0 else found.end_offset
-    return Segment(
-        partition,
-        found.segment_id,
-        found.leader_id,
-        found.first_offset,
-        end_offset,
-        found.size_bytes,
-        tuple(found.members),
-    )

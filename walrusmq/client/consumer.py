@@ -7,6 +7,7 @@ import contextlib
 import logging
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
@@ -15,11 +16,12 @@ from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import fetch_committed
 from walrusmq.client.errors import AsyncioOnly, BrokerError, Closed, Unreadable, check_positive, counted
 from walrusmq.client.fetcher import Fetcher
+from walrusmq.client.gaps import count_between, find_gaps
 from walrusmq.client.group import Group
 from walrusmq.client.listeners import Listener, Listeners
 from walrusmq.client.member import Member
 from walrusmq.client.metadata import Topic, TopicPartition
-from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
+from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, find_segments, timestamp_of
 from walrusmq.client.positions import USER, Position
 from walrusmq.client.processing import ORDERS, Processor
 from walrusmq.client.producer import Producer
@@ -466,11 +468,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return self._position(where).next_offset
 
     async def lag(self) -> dict[TopicPartition, int]:
-        """How far each partition's position is behind its end, in offsets."""
+        """How far each partition's position is behind its end, in offsets. The gap after a restore doesn't count."""
         positions = self._running().fetcher.positions
         ends = await self.end_offsets(where for where, position in positions.items() if not position.is_gone)
+        gaps = await find_gaps(partial(find_segments, self._cluster), (where.topic for where in ends))
         return {
-            where: max(ends[where] - position.next_offset, 0)
+            where: count_between(position.next_offset, ends[where], gaps.get(where, ()))
             for where, position in positions.items()
             if position.next_offset is not None and where in ends
         }

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from walrusmq.client.errors import BrokerError
 from walrusmq.client.metadata import TopicPartition
 
 if TYPE_CHECKING:
-    from walrusmq.client.admin import Admin, Segment
+    from walrusmq.client.offsets import Segment
+
+    DescribeSegments = Callable[[str], Awaitable[list[Segment]]]
 
 Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
@@ -26,10 +28,12 @@ def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Ga
     return gaps
 
 
-async def find_gaps(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
+async def find_gaps(describe: DescribeSegments, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
     """The gaps of each partition. Empty with other brokers, which don't describe segments."""
     names, gaps = list(set(topics)), {}
-    for topic, segments in zip(names, await asyncio.gather(*(_segments(admin, name) for name in names)), strict=True):
+    for topic, segments in zip(
+        names, await asyncio.gather(*(_segments(describe, name) for name in names)), strict=True
+    ):
         sealed: list[tuple[int, int]] = []
         for each in segments:
             if each.end_offset is None:  # a partition's last segment
@@ -39,9 +43,9 @@ async def find_gaps(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition,
     return gaps
 
 
-async def _segments(admin: Admin, topic: str) -> list[Segment]:
+async def _segments(describe: DescribeSegments, topic: str) -> list[Segment]:
     try:
-        return await admin.describe_segments(topic)
+        return await describe(topic)
     except BrokerError:  # the topic has just been deleted, or another kind of broker refuses the question
         return []
 

@@ -1,4 +1,4 @@
-"""Finding offsets: where partitions begin and end, and where they were at a time."""
+"""Finding offsets: where partitions and their segments begin and end, and where they were at a time."""
 
 from __future__ import annotations
 
@@ -6,11 +6,17 @@ import asyncio
 import datetime
 from collections import defaultdict
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from walrusmq.client.cluster import Backoff, Cluster
-from walrusmq.client.errors import BrokerError, ClientError, ConnectError
+from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    SegmentDetails,
+    TopicRequest,
+)
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 LATEST = -1
@@ -20,6 +26,21 @@ CONSUMER = -1
 
 Moment = str | int | datetime.datetime
 """``"earliest"``, ``"latest"``, or a time: in ms since 1970, or as a datetime."""
+
+
+class Segment(NamedTuple):
+    """A part of a partition's log, as WalrusMQ stores it. ``end_offset`` is None while it is open.
+
+    ``leader`` is the node that leads or led it, and ``nodes`` are those that store it.
+    """
+
+    partition: int
+    number: int
+    leader: int
+    first_offset: int
+    end_offset: int | None
+    size_bytes: int
+    nodes: tuple[int, ...]
 
 
 def timestamp_of(moment: Moment) -> int:
@@ -116,3 +137,42 @@ async def _ask_leader(
             found[where] = result.offset
     if problem is not None:
         raise problem
+
+
+async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
+    """The segments of a topic. Empty with other brokers. Raises ClientError."""
+    backoff = Backoff(cluster.request_timeout_s)
+    while True:
+        try:
+            return await _ask_for_segments(cluster, topic)
+        except ConnectError as error:
+            if error.reason == ConnectError.VERSION:
+                return []
+            await backoff.wait(f"describing topic {topic}", error)
+
+
+async def _ask_for_segments(cluster: Cluster, topic: str) -> list[Segment]:
+    segments: list[Segment] = []
+    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
+    while True:
+        response = await cluster.ask(request)
+        for found in response.topics:
+            check(found.error_code, f"topic {topic}")
+            for part in found.partitions:
+                segments += [_segment(part.partition_index, each) for each in part.segments]
+        request.cursor = response.next_cursor
+        if request.cursor is None:
+            return segments
+
+
+def _segment(partition: int, found: SegmentDetails) -> Segment:
+    end_offset = None if found.end_offset < 0 else found.end_offset
+    return Segment(
+        partition,
+        found.segment_id,
+        found.leader_id,
+        found.first_offset,
+        end_offset,
+        found.size_bytes,
+        tuple(found.members),
+    )

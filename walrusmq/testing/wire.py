@@ -59,7 +59,7 @@ class OverTheWire(Contents):
                 starts, ends, gaps = await asyncio.gather(
                     admin.find_offsets(topic, "earliest"),
                     admin.find_offsets(topic, "latest"),
-                    find_gaps(admin, [topic]),
+                    find_gaps(admin.describe_segments, [topic]),
                 )
                 spans |= {where: Span(start, ends[where], gaps.get(where, ())) for where, start in starts.items()}
             return spans
