@@ -107,12 +107,7 @@ class Blocking(Generic[C]):
 
 def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Tell type checkers and editors that a constructor takes the arguments of an asyncio client."""
-
-    def mark(constructor: Callable[..., None]) -> Callable[..., None]:
-        constructor.__wrapped__ = getattr(make, "__origin__", make).__init__  # type: ignore[attr-defined]
-        return constructor
-
-    return mark
+    return lambda constructor: constructor
 
 
 def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
@@ -245,6 +240,13 @@ class Exit:
 _exit = Exit()
 
 
+def _call_in_thread(call: Callable[[R], object], argument: R) -> None:
+    try:
+        call(argument)
+    except StopIteration as error:  # a future can't carry it, and would never end
+        raise RuntimeError("a handler or listener raised StopIteration") from error
+
+
 class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     """Reads records from topics. See `walrusmq.client.Consumer`.
 
@@ -265,7 +267,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     def _listen(self, listener: Callable[[Partitions], object], partitions: Partitions) -> None:
         self._listening.add(threading.current_thread())
         try:
-            listener(partitions)
+            _call_in_thread(listener, partitions)
         finally:
             self._listening.remove(threading.current_thread())
 
@@ -347,7 +349,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
             async def in_thread(record: Record[K, V]) -> None:
                 context = contextvars.copy_context()
-                await asyncio.wrap_future(threads.submit(lambda: context.run(handle, record)))
+                await asyncio.wrap_future(threads.submit(lambda: context.run(_call_in_thread, handle, record)))
 
             work = self._client.process(
                 in_thread, concurrency=concurrency, order=order, retries=retries, dead_letter=dead_letter, until=until

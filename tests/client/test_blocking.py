@@ -101,10 +101,6 @@ def test_a_client_that_is_not_open_says_so(bootstrap: str) -> None:
         producer.flush()
 
 
-def test_a_constructor_shows_its_arguments() -> None:
-    assert "group" in inspect.signature(Consumer).parameters
-
-
 PROGRAM = """
 {}
 import atexit, multiprocessing, os, sys, threading

@@ -6,12 +6,24 @@ import asyncio
 import contextlib
 import subprocess
 import sys
+import time
 
 import pytest
 from support.cancelling import cancelled_at
 from support.waiting import until
 
-from walrusmq.client import Admin, ClientError, Consumer, Producer, TopicPartition, committer
+from walrusmq.client import (
+    Admin,
+    BrokerError,
+    ClientError,
+    Closed,
+    Consumer,
+    Producer,
+    Timeout,
+    TopicPartition,
+    committer,
+)
+from walrusmq.protocol.error_codes import ErrorCode
 
 
 async def fill(bootstrap, topic, records=5, partitions=1, mark=b""):
@@ -115,8 +127,12 @@ async def test_tasks_that_share_a_consumer_do_not_finish_each_others_records(boo
         seen.append(record.offset)
         await (asyncio.Future() if seen == [0] else consumer.commit())
 
+    async def work():
+        with contextlib.suppress(asyncio.CancelledError):
+            await READS[read](consumer, handle)
+
     async with member(bootstrap, topic) as consumer:
-        stuck, other = (asyncio.create_task(READS[read](consumer, handle)) for _ in range(2))
+        stuck, other = (asyncio.create_task(work()) for _ in range(2))
         await until(lambda: len(seen) == 5)
         await consumer.commit()
         assert await committed(bootstrap, topic) == 0
@@ -175,6 +191,44 @@ async def test_a_listener_that_commits_leaves_out_the_record_in_progress(bootstr
     assert await committed(bootstrap, topic) == 0
 
 
+async def test_a_handler_may_close_its_consumer(bootstrap, topic):
+    await fill(bootstrap, topic)
+    async with Consumer(bootstrap, topic, group=topic) as consumer:
+        with pytest.raises(Closed):
+            await consumer.process(lambda record: consumer.close() if record.offset == 2 else asyncio.sleep(0))
+    assert await committed(bootstrap, topic) == 2
+
+
+@pytest.mark.parametrize("read", ["loop", "read", "getone"])
+async def test_a_loop_that_never_awaits_still_commits(bootstrap, topic, read):
+    async with Producer(bootstrap, linger_ms=1000) as producer:
+        for _ in range(400):
+            producer.send_nowait(topic, b"one batch")
+
+    async def handle(record):
+        time.sleep(0.02)  # noqa: ASYNC251
+        assert record.offset < 399
+        if consumer._position(TopicPartition(topic, 0)).floor > 0:
+            raise EOFError
+
+    with pytest.raises(EOFError):
+        async with member(bootstrap, topic) as consumer:
+            await READS[read](consumer, handle)
+
+
+async def test_a_passing_error_in_a_listener_stops_nothing(bootstrap, topic):
+    await fill(bootstrap, topic)
+    errors = [BrokerError(ErrorCode.UNKNOWN_MEMBER_ID, "a commit"), None, Timeout("a send")]
+
+    def listen(_):
+        if error := errors.pop():
+            raise error
+
+    async with member(bootstrap, topic, on_assigned=listen, on_revoked=listen) as consumer:
+        assert len([record async for record in consumer.read(until="end")]) == 5
+    assert not errors
+
+
 async def test_a_listener_cannot_read_or_close(bootstrap, topic):
     await fill(bootstrap, topic)
     refused = []
@@ -192,7 +246,7 @@ async def test_a_listener_cannot_read_or_close(bootstrap, topic):
 
 
 @pytest.mark.parametrize("version", [10, 11], ids=["by id", "by name"])
-@pytest.mark.parametrize("explicit", [False, True])
+@pytest.mark.parametrize("explicit", [False, True, "late"])
 async def test_offsets_of_a_deleted_topic_never_reach_the_new_one(bootstrap, topic, monkeypatch, version, explicit):
     monkeypatch.setattr(committer, "FIRST_VERSION_WITH_IDS", version)  # no broker has version 11
     await fill(bootstrap, topic)
@@ -201,12 +255,16 @@ async def test_offsets_of_a_deleted_topic_never_reach_the_new_one(bootstrap, top
         record = await consumer.getone()
         await admin.delete_topic(topic)
         await fill(bootstrap, topic, mark=b"new")
+        if explicit == "late":
+            record = [await consumer.getone() for _ in range(3)][-1]
+            while (await consumer.getone()).value != b"new0":
+                pass
         await consumer.commit({TopicPartition(topic, 0): record.offset + 1} if explicit else None)
     assert await committed(bootstrap, topic) == 0
 
 
 PROGRAM = """
-import atexit, os, signal, sys, threading
+import atexit, contextlib, signal, sys, threading
 from walrusmq import blocking
 
 def close_and_exit(*_):
@@ -249,6 +307,16 @@ for record in consumer:
     if record.offset == 2:
         in_a_thread(consumer.commit), in_a_thread(consumer.close)
         break
+""",
+    "a thread crashes, and another reads on": """
+threading.excepthook = lambda _: None
+with consumer:
+    in_a_thread(lambda: [1 / (2 - record.offset) for record in consumer])
+    assert consumer.getone().offset == 2
+""",
+    "a handler raises StopIteration": """
+with consumer, contextlib.suppress(RuntimeError):
+    consumer.process(lambda record: record.offset == 2 and next(iter([])))
 """,
     "a handler exits": """
 with consumer:

@@ -24,6 +24,11 @@ log = logging.getLogger("walrusmq.client")
 Offsets = Mapping[Position, int]
 
 
+def may_pass(error: ClientError) -> bool:
+    """Whether a member can go on after a commit has failed in this way."""
+    return error.is_retriable or (isinstance(error, BrokerError) and error.code in NO_MEMBER)
+
+
 class Committer:
     """Sends one commit at a time, so that a retry can't overtake a later one."""
 
@@ -44,7 +49,7 @@ class Committer:
         elif lost := offsets.keys() - positions.keys():
             raise _reassigned(min(lost))
         else:
-            needed = {positions[where]: offset for where, offset in offsets.items()}
+            needed = {positions[at]: offset for at, offset in offsets.items() if not _is_stale(positions[at], offset)}
         ids = {each: each.topic_id for each in needed}
         for position, offset in needed.items():
             position.floor = offset
@@ -78,7 +83,7 @@ class Committer:
         try:
             await (self._send_until_stored(news) if retries else self._send(news))
         except ClientError as error:
-            if not error.is_retriable and not (isinstance(error, BrokerError) and error.code in NO_MEMBER):
+            if not may_pass(error):
                 raise
             log.warning("group %s: %s; some records may be handled again", self._member.group, error)
 
@@ -150,6 +155,13 @@ class Committer:
             elif topic_id not in (topic.topic_id, NO_TOPIC_ID) or partition >= len(topic.leaders):
                 deleted.add(position)
         return deleted
+
+
+def _is_stale(position: Position, offset: int) -> bool:
+    """Whether an offset can only come from the deleted topic, since the new one hasn't been read that far."""
+    if is_stale := position.old_topic_id != NO_TOPIC_ID and offset > (position.next_offset or 0):
+        log.warning("offset %d of %s isn't committed: the topic was deleted and created again", offset, position)
+    return is_stale
 
 
 def _reassigned(where: TopicPartition) -> BrokerError:

@@ -392,7 +392,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
             records = reader.each() if until is None else self._until(until)
             processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
-            await processor.run(records, concurrency)
+            await processor.run(records, concurrency, self._closing)
 
     def seek(self, where: TopicPartition, offset: int) -> None:
         """Move to this offset in one partition."""

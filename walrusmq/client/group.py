@@ -11,10 +11,10 @@ from typing import Any
 from walrusmq.client.background_jobs import watched
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.committed import fetch_some_committed
-from walrusmq.client.committer import Committer
+from walrusmq.client.committer import Committer, may_pass
 from walrusmq.client.errors import ClientError, ConnectError
 from walrusmq.client.frozen_clock import ADVICE, cannot_wait, is_frozen
-from walrusmq.client.listeners import Listeners, Partitions
+from walrusmq.client.listeners import Listener, Listeners, Partitions
 from walrusmq.client.member import Member
 from walrusmq.client.positions import GROUP
 from walrusmq.client.reader import Reader
@@ -84,7 +84,7 @@ class Group:
             if member.has_lost:
                 await self._lose()
             elif member.owned:
-                await self._listeners.call(self._listeners.on_revoked, member.owned)
+                await self._give_up(self._listeners.on_revoked, member.owned)
         finally:
             self._heartbeats.cancel()
             await asyncio.wait([self._heartbeats])
@@ -108,7 +108,7 @@ class Group:
 
     def _note(self, job: str, error: ClientError) -> None:
         """Raise an error that retries can't mend. A login that worked once may work again."""
-        if not error.is_retriable and not (self._has_joined and isinstance(error, ConnectError)):
+        if not may_pass(error) and not (self._has_joined and isinstance(error, ConnectError)):
             raise error
         if job not in self._outages:
             log.warning("group %s: %s; trying again", self.member.group, error)
@@ -178,8 +178,12 @@ class Group:
                 member.owned |= ready
                 for position in added:
                     reader.fetcher.hold(position, GROUP)
-                await reader.located(added)
-                await self._listeners.call(self._listeners.on_assigned, ready)
+                try:
+                    await reader.located(added)
+                    await self._listeners.call(self._listeners.on_assigned, ready)
+                except ClientError:  # the next join begins them again
+                    self._forget(ready)
+                    raise
                 for position in added:
                     reader.fetcher.release(position, GROUP)
                 self._has_joined = True
@@ -196,7 +200,19 @@ class Group:
         await self.committer.wait_for_pending()
         if self._auto_commit_s is not None:
             await self.committer.commit_automatically(retries=True)
-        await self._listeners.call(self._listeners.on_revoked, partitions)
+        await self._give_up(self._listeners.on_revoked, partitions)
+
+    async def _give_up(self, listener: Listener | None, partitions: Partitions) -> None:
+        """Call a listener, whose commit may come too late, and release the partitions."""
+        try:
+            await self._listeners.call(listener, partitions)
+        except ClientError as error:
+            if not may_pass(error):
+                raise
+            log.warning("group %s: a listener has failed: %s; records may be handled again", self.member.group, error)
+        self._forget(partitions)
+
+    def _forget(self, partitions: Partitions) -> None:
         self._reader.drop(partitions)
         self.member.owned -= partitions
 
@@ -207,7 +223,7 @@ class Group:
         if lost:
             log.warning("group %s has given our partitions to others", member.group)
             self._reader.drop(lost)
-            await self._listeners.call(self._listeners.on_lost, lost)
+            await self._give_up(self._listeners.on_lost, lost)
 
     async def _keep_alive(self) -> None:
         """Send heartbeats, and commit periodically."""

@@ -44,7 +44,7 @@ class Processor:
         self._ready: asyncio.Queue[object] = asyncio.Queue()
         """Lanes that are waiting for a worker. The limit on queued records bounds this."""
 
-    async def run(self, records: AsyncIterable[Record], concurrency: int) -> None:
+    async def run(self, records: AsyncIterable[Record], concurrency: int, closing: asyncio.Lock) -> None:
         """Handle these records. If one fails for good, raise the handler's last exception."""
         room = asyncio.Semaphore(concurrency * (1 + WAITING_PER_WORKER))
         self._reader.progress.finish()
@@ -52,6 +52,9 @@ class Processor:
         tasks.append(asyncio.create_task(self._fill(records, room)))
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            self._is_running = False
+            async with closing:  # a handler may be closing the consumer, and must not be cancelled before that is done
+                pass
             for task in done:
                 task.result()
         finally:

@@ -30,6 +30,8 @@ THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
 """The thread on whose behalf a blocking client runs this task."""
 _PARENT: ContextVar[Holder | None] = ContextVar("parent", default=None)
 """Who asked last in this context. A task that it starts afterwards, as `asyncio.wait_for` does, speaks for it."""
+_watched: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
+_crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 class Claim(NamedTuple):
@@ -94,6 +96,8 @@ class Progress:
             self._claims[holder] = Claim(position, asyncio.get_running_loop().time() + LONG_CLAIM_S)
         self._finish_last()
         self._holder = caller
+        if isinstance(caller, threading.Thread):
+            _notice_crash(caller)
 
     def _settle_claims(self) -> None:
         """End the caller's claims, and those of tasks and threads that have ended."""
@@ -167,4 +171,19 @@ def _has_ended(holder: Holder) -> bool:
 
 
 def _has_failed(holder: Holder) -> bool:
-    return isinstance(holder, asyncio.Task) and holder.done() and (holder.cancelled() or holder.exception() is not None)
+    if not isinstance(holder, asyncio.Task):
+        return holder in _crashed
+    return holder.done() and (holder.cancelled() or holder.cancelling() > 0 or holder.exception() is not None)
+
+
+def _notice_crash(thread: threading.Thread) -> None:
+    """A thread doesn't say afterwards how it has ended, but it calls a hook of its own with an uncaught exception."""
+    report = getattr(thread, "_invoke_excepthook", None)
+    if report is not None and thread not in _watched:
+
+        def crashed(thread: threading.Thread) -> None:
+            _crashed.add(thread)
+            report(thread)
+
+        _watched.add(thread)
+        vars(thread)["_invoke_excepthook"] = crashed

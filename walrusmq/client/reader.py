@@ -7,6 +7,7 @@ import contextlib
 import logging
 import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from time import monotonic
 
 from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.connection import SILENCE_S
@@ -21,6 +22,9 @@ from walrusmq.client.records import Record
 from walrusmq.client.topic_watch import TopicWatch
 from walrusmq.runtime.clock import perf_counter
 
+YIELD_S = 0.01
+"""A loop that never awaits lets other tasks run this often, or the member would send no heartbeats."""
+
 log = logging.getLogger("walrusmq.client")
 
 
@@ -34,6 +38,7 @@ class Reader:
         self.is_rebalancing = False
         """Whether the group may be about to give partitions back."""
         self._cluster = cluster
+        self._yield_at = 0.0
         self._first_timestamp = first_timestamp
         self._first_seen: dict[str, tuple[bytes, int]] = {}
         """The id and the partition count that each topic had when the consumer subscribed to it."""
@@ -43,6 +48,10 @@ class Reader:
         fetcher, progress = self.fetcher, self.progress
         self._cluster.check_caller()
         progress.finish()
+        if monotonic() > self._yield_at:
+            await asyncio.sleep(0)
+            self._yield_at = monotonic() + YIELD_S
+            progress.finish()  # another task may have read meanwhile
         if fetcher.failure is not None:
             raise fetcher.failure
         if (current := progress.position) is not None and (wanted is None or current in wanted):
@@ -82,6 +91,8 @@ class Reader:
                 yield records[at]
                 if position.unpacked is not records or position.holds or not position.hand:
                     break  # there was a seek, a pause, a commit or another reader while we waited
+                if monotonic() > self._yield_at:
+                    break
 
     async def each_until_end(self) -> AsyncIterator[Record]:
         """The records that each partition has now. Those that are paused, deleted or given away are left out."""
@@ -114,6 +125,8 @@ class Reader:
                     position.at, position.hand = at + 1, 1
                     yield records[at]
                     if position.unpacked is not records or position.holds or not position.hand:
+                        break
+                    if monotonic() > self._yield_at:
                         break
                 if not self._has_more(position):
                     left.remove(position)
