@@ -54,7 +54,8 @@ def test_entries_replaced_by_a_snapshot_are_not_acknowledged() -> None:
 
 
 def test_a_failed_write_is_merged_ahead_of_newer_work() -> None:
-    refused = gather([ready(Entry(1, 1, b"a"), says=(promise(1, 1),))])
+    refused = gather([ready(Entry(1, 1, b"a"), hard_state=HardState(2, 3), says=(promise(1, 1),))])
     gathered = gather([ready(Entry(1, 2, b"b"), says=(promise(2, 1),))], refused)
     assert [(entry.index, entry.term) for entry in gathered.entries] == [(1, 2)]
     assert gathered.messages == [promise(2, 1)]
+    assert gathered.hard_state == HardState(2, 3)

@@ -178,6 +178,7 @@ async def test_an_unexpected_exception_does_not_stop_the_queue(
     [
         ("MAX_WAITING_BYTES_PER_PARTITION", 400),
         ("MAX_WAITING_BYTES", 400),
+        ("MAX_INLINE_BYTES", 400),  # the least that `limit_memory` leaves
         ("MAX_WAITING_BATCHES_PER_PARTITION", 2),
         ("MAX_WAITING_BATCHES", 2),
     ],
@@ -188,6 +189,8 @@ async def test_past_a_limit_producers_are_told_to_retry(
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, PLAIN)
     monkeypatch.setattr(append_queue, limit, value)
+    if limit == "MAX_INLINE_BYTES":
+        store.appends.limit_memory(0)
     partition.stop()
     sizes = [100, 100, 200, 1]
     sent = [send(store, partition, "x" * size, producer=Producer(7, 0, number)) for number, size in enumerate(sizes)]

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
 
 from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.log.producers import encode_snapshot
 
 LENGTH_AT = 8
 """The position of the length field in a batch header."""
@@ -30,3 +33,14 @@ async def test_a_batch_with_a_damaged_header_is_sent_unchanged(tmp_path: Path) -
     assert stretch.records == bytes(data)
     assert stretch.next_offset == first.end_offset
     await store.stop()
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(tmp_path: Path, seed: int) -> None:
+    disk = CrashDisk(tmp_path, seed)
+    store = a_store(tmp_path, disk)
+    await store.take_offer("t", TOPIC_ID, 0, 2, 10, encode_snapshot([]))
+    disk.power_off()
+    await store.stop()
+    disk.power_on()
+    assert [path.stem for path in tmp_path.glob("topics/*/*.producers")] == ["0000000002"]  # noqa: ASYNC240

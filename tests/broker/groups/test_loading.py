@@ -22,6 +22,7 @@ from support.group_members import (
 from support.waiting import until
 
 from walrusmq.broker.groups import coordinator as coordinator_module
+from walrusmq.broker.groups import offsets_log
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -100,7 +101,8 @@ async def test_group_requests_get_load_in_progress_during_the_load(
         await create_topic(wire, "t")
         member = await stable_member(wire, "g")
         assert await commit(wire, "simple", 7) == 0
-    disk.fail("pread", errno.EIO, path="/topics/", times=1_000_000)
+        offsets_folder = node.services.led.get("__consumer_offsets", 0).log.folder.path
+    disk.fail("pread", errno.EIO, path=offsets_folder, times=1_000_000)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         for group in ("g", "another"):
             answers = await refusals(wire, group)
@@ -132,3 +134,14 @@ async def test_groups_are_reloaded_with_any_number_of_partitions(tmp_path: Path,
         assert len(node.image.topics_by_name["__consumer_offsets"].partitions) == partitions
         for offset, group in enumerate(groups):
             assert await committed(wire, group) == (offset, "")
+
+
+async def test_no_commit_is_skipped_between_two_reads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(offsets_log, "LOAD_BYTES", 1)
+    async with running_node(tmp_path, offsets_topic_num_partitions=1) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        assert [await commit(wire, group, 7) for group in "abc"] == [0, 0, 0]
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await loaded(node)
+        assert [await committed(wire, group) for group in "abc"] == [(7, "")] * 3

@@ -11,8 +11,9 @@ from support.embedded import Wire, create_topic, running_node
 from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
 
 from walrusmq.broker.groups.members import MAX_PENDING_MEMBERS, GroupsMemory, PendingMembers
+from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.node import Node
-from walrusmq.protocol.errors import ErrorCode, GroupMaxSizeReached
+from walrusmq.protocol.errors import ErrorCode, GroupMaxSizeReached, InvalidCommitOffsetSize
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -139,3 +140,12 @@ def test_one_client_gets_half_of_the_pending_member_slots() -> None:
 
     assert added("a") == MAX_PENDING_MEMBERS // 2
     assert added("b") == MAX_PENDING_MEMBERS // 4
+
+
+async def test_commits_count_while_they_wait_for_their_sync(tmp_path: Path) -> None:
+    async with running_node(tmp_path, max_groups_bytes=LIMIT_BYTES) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        offsets = {("t", 0): CommittedOffset(1, metadata="m" * (LIMIT_BYTES // 40), owner="/client")}
+        with pytest.raises(InvalidCommitOffsetSize):  # noqa: PT012
+            for number in range(20):
+                node.coordinator.committed.commit(f"g{number}", offsets, lambda _: None)

@@ -117,3 +117,10 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
         await roll(nodes, "t", 2)
         early = await held_back(nodes[1], 1)
         assert (await send(nodes[1], 0), await early) == ((0, 0), (0, 1))
+
+
+async def test_the_next_leader_recognizes_a_retry_of_what_the_previous_one_stored(tmp_path):
+    async with led_by_one(tmp_path) as nodes:
+        assert await send(nodes[0], 0) == (0, 0)
+        await roll(nodes, "t", 2)
+        assert [await send(nodes[1], sequence) for sequence in (0, 1)] == [(0, 0), (0, 1)]

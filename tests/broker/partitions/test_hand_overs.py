@@ -16,8 +16,9 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
-from walrusmq.consensus.transport.errors import NotSent
+from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
 from walrusmq.segments.append_queue import HandedOver
 
@@ -90,7 +91,8 @@ async def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
             assert answer.current_leader.leader_id == following.node_id
 
 
-async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten() -> None:
+async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hand_overs, "MAX_PASSED_ON_BYTES", 3)
     answers: list[asyncio.Future[HandOverBatchesResponse]] = []
 
     def ask(*_: object) -> asyncio.Future[HandOverBatchesResponse]:
@@ -102,12 +104,18 @@ async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten() ->
     successor = forwarding.successor(TOPIC_ID, 0)
     await until(lambda: answers)
     answers[0].set_result(HandOverBatchesResponse(outcomes=[BatchOutcome()]))
-    for count, name in enumerate("bc", 2):
+    for count, name in enumerate("bcd", 2):
         forwarding.pass_on(successor, memoryview(b"x"), 1, lambda outcome, name=name: outcomes.update({name: outcome}))
         await until(lambda count=count: len(answers) == count)
+    with pytest.raises(NotLeaderOrFollower):
+        forwarding.pass_on(successor, memoryview(b"x"), 1, Mock())
     answers[2].set_exception(NotSent("too much is waiting"))
     await until(lambda: "c" in outcomes)
     uncertain = BatchOutcome(error_code=int(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND))
     answers[1].set_result(HandOverBatchesResponse(outcomes=[uncertain]))
     await until(lambda: "b" in outcomes)
     assert outcomes["b"].code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+    answers[3].set_exception(OutcomeUnknown("the connection was lost"))
+    await until(lambda: "d" in outcomes)
+    assert outcomes["d"].code == ErrorCode.REQUEST_TIMED_OUT
+    assert forwarding._passed_on_bytes == 0

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
@@ -81,3 +83,12 @@ def test_a_truncated_marker_is_ignored_and_removed(tmp_path: Path) -> None:
         path.write_bytes(whole[:size])
         assert take_marker(files, str(tmp_path)) == {}
         assert not path.exists()
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_power_cut_neither_loses_a_marker_nor_brings_it_back(tmp_path: Path, seed: int) -> None:
+    disk, left = CrashDisk(tmp_path, seed), {(TOPIC_ID, 0): POINT}
+    leave_marker(disk, str(tmp_path), left)
+    for expected in (left, {}):
+        disk.power_on()
+        assert take_marker(disk, str(tmp_path)) == expected
