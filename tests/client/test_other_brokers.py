@@ -161,7 +161,7 @@ async def test_resetting_an_active_group_says_to_stop_it(broker: ForeignBroker) 
     def refusal(code: int) -> offset_commit.OffsetCommitResponse:
         partitions = [offset_commit.OffsetCommitResponsePartition(error_code=code)]
         return offset_commit.OffsetCommitResponse(
-            topics=[offset_commit.OffsetCommitResponseTopic(partitions=partitions)]
+            topics=[offset_commit.OffsetCommitResponseTopic(name="t", partitions=partitions)]
         )
 
     broker.answer("OffsetCommit", refusal(ErrorCode.REBALANCE_IN_PROGRESS), refusal(ErrorCode.UNKNOWN_MEMBER_ID))

@@ -21,6 +21,7 @@ from support.segment_stores import (
     values,
 )
 
+from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.segments.log import index_files, sealed_log
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -98,7 +99,8 @@ async def test_reads_skip_from_a_missing_sealed_segment_to_the_open_one(tmp_path
     paths[2].unlink()
     store = a_store(tmp_path)
     partition = a_partition(store, image, NEVER)
-    assert partition.read(9, 1000, True) is None
+    header = parse_header(memoryview(partition.read(9, 1000, True)))
+    assert (header.record_count, header.last_offset) == (0, 11), "an empty batch takes a reader to the end"
     append(partition, "open")
     assert [batch.header.base_offset for batch in read_batches(partition, 9)] == [12]
     await store.stop()
