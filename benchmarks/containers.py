@@ -153,12 +153,12 @@ class CheckedTraffic:
         if read != self._acknowledged:
             raise RuntimeError(f"read {read} of {self._acknowledged} acknowledged records")
 
-    def _wait_for_reader(self, wanted: list[int]) -> None:
+    def _wait_for_reader(self, requested: list[int]) -> None:
         def has_read() -> bool:
             for client in (self._sending, self._reading):
                 if client.done():
                     client.result()
-            return all(read >= count for read, count in zip(self._read, wanted, strict=True))
+            return all(read >= count for read, count in zip(self._read, requested, strict=True))
 
         try:
             until(has_read)

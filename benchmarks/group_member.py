@@ -29,7 +29,7 @@ METADATA = struct.pack(">hih9si", 0, 1, 9, b"benchmark", -1)
 SIZE_BYTES = 4
 #: Size, correlation id, tagged fields, throttle time.
 HEARTBEAT_ERROR_AT = SIZE_BYTES + 4 + 1 + 4
-ANSWER_TIMEOUT_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 
 
 class Connection(asyncio.Protocol):
@@ -55,10 +55,10 @@ class Connection(asyncio.Protocol):
         size = SIZE_BYTES + int.from_bytes(self._received[:SIZE_BYTES], "big")
         if len(self._received) < SIZE_BYTES or len(self._received) < size or self._answer is None:
             return
-        answer, self._answer = self._answer, None
+        response, self._answer = self._answer, None
         received, self._received = bytes(self._received), bytearray()
-        if not answer.done():
-            answer.set_result(received)
+        if not response.done():
+            response.set_result(received)
 
     def connection_lost(self, error: Exception | None) -> None:
         if self._answer is not None and not self._answer.done():
@@ -66,13 +66,13 @@ class Connection(asyncio.Protocol):
 
     async def exchange(self, request_frame: bytes) -> bytes:
         """Send a frame, and return the response frame with its size prefix."""
-        self._answer = answer = asyncio.get_running_loop().create_future()
+        self._answer = response = asyncio.get_running_loop().create_future()
         self._transport.write(request_frame)
-        return await answer
+        return await response
 
     async def ask(self, request: Any, version: int) -> Any:
         """Send a request, and return its decoded answer."""
-        async with asyncio.timeout(ANSWER_TIMEOUT_S):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_S):
             received = await self.exchange(encode_request(request, version, 1, CLIENT_ID))
         return decode_response(received[SIZE_BYTES:], request.SCHEMA.api_key, version)[0]
 

@@ -126,8 +126,10 @@ async def _make_coordinator(target: Target) -> None:
     connection = await Connection.to(target.bootstrap)
     deadline_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline_s:
-        answer = await connection.ask(FindCoordinatorRequest(key_type=0, coordinator_keys=["benchmark"]), FIND_VERSION)
-        if answer.coordinators[0].error_code == 0:
+        response = await connection.ask(
+            FindCoordinatorRequest(key_type=0, coordinator_keys=["benchmark"]), FIND_VERSION
+        )
+        if response.coordinators[0].error_code == 0:
             connection.close()
             return
         await asyncio.sleep(POLL_S)
@@ -166,5 +168,5 @@ def _slices(items: Sequence[Item], size: int) -> Iterator[Sequence[Item]]:
 
 def _allow_connections() -> None:
     """Raise this process's open-file limit as far as allowed."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, maximum = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (maximum, maximum))

@@ -37,11 +37,11 @@ class LocalNode:
         ready.unlink(missing_ok=True)
         walrusmq, *arguments = serve_command(self.folder, self._settings)
         self._process = spawn([*(self._program or [walrusmq]), *arguments], self.folder)
-        facts = wait_ready(self._process, ready)
+        details = wait_ready(self._process, ready)
         took_s = time.perf_counter() - began
-        self._settings |= {"listen": str(facts["listen"]), "internal.listen": str(facts["internal_listen"])}
+        self._settings |= {"listen": str(details["listen"]), "internal.listen": str(details["internal_listen"])}
         if "gateway.listen" in self._settings:
-            self._settings["gateway.listen"] = str(facts["gateway_listen"])
+            self._settings["gateway.listen"] = str(details["gateway_listen"])
         return took_s
 
     def stop(self) -> None:

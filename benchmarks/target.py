@@ -95,8 +95,8 @@ def own_broker(settings: Mapping[str, str], prefix: Sequence[str] = ()) -> Itera
         folder = Path(name)
         process = spawn([*prefix, *serve_command(folder, settings)], folder)
         try:
-            facts = wait_ready(process, folder / "ready")
-            yield Target(str(facts["listen"]), process.pid)
+            details = wait_ready(process, folder / "ready")
+            yield Target(str(details["listen"]), process.pid)
         finally:
             process.terminate()
             process.wait(PATIENCE_S)

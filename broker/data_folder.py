@@ -72,7 +72,7 @@ class MembersUnknown(DataFolderError):
 
 
 @dataclass(slots=True)
-class Identity:
+class NodeIdentity:
     """Which node this is. ``node.json`` stores everything except the incarnation."""
 
     node_id: int
@@ -84,7 +84,7 @@ class Identity:
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
-    def take(self, found: Identity) -> None:
+    def take(self, found: NodeIdentity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
         self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
         self.has_zero_epochs = found.has_zero_epochs
@@ -100,7 +100,7 @@ class DataFolder:
         self._had_lock = False
         self.stamps = FolderStamps(files, str(self.path))
 
-    def open(self, node_id: int | None, cluster_id: str | None, *, may_found: bool = True) -> Identity | None:
+    def open(self, node_id: int | None, cluster_id: str | None, *, may_found: bool = True) -> NodeIdentity | None:
         """Create the folder if needed, lock it, and return its identity.
 
         Omitted ids default to the stored ones, or in a new folder to node 1 and a random cluster id. Without
@@ -114,7 +114,7 @@ class DataFolder:
             self._lock()
             identity = stored = self._read_identity()
             if stored is None and may_found:
-                identity = Identity(
+                identity = NodeIdentity(
                     FIRST_NODE_ID if node_id is None else node_id,
                     new_cluster_id() if cluster_id is None else cluster_id,
                 )
@@ -134,7 +134,7 @@ class DataFolder:
             raise
         return identity
 
-    def _note_first_release(self, identity: Identity) -> None:
+    def _note_first_release(self, identity: NodeIdentity) -> None:
         """Record that the first release has used the folder last, before this one's files hide that."""
         files, metadata = self._files, str(self.path / "metadata")
         if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
@@ -148,7 +148,7 @@ class DataFolder:
         """Which parts of the open folder are copies. Raises OSError."""
         return self.stamps.check(had_lock=self._had_lock)
 
-    def keep(self, identity: Identity) -> None:
+    def keep(self, identity: NodeIdentity) -> None:
         """Store this node's identity in a new folder. Raises DataFolderError."""
         try:
             self._write_identity(identity)
@@ -207,13 +207,13 @@ class DataFolder:
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
 
-    def _read_identity(self) -> Identity | None:
+    def _read_identity(self) -> NodeIdentity | None:
         path = str(self.path / IDENTITY_NAME)
         if not self._files.exists(path):
             return None
         return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path)
 
-    def _write_identity(self, identity: Identity) -> None:
+    def _write_identity(self, identity: NodeIdentity) -> None:
         stored: dict[str, object] = {
             "format_version": FORMAT_VERSION, "node_id": identity.node_id, "cluster_id": identity.cluster_id,
         }  # fmt: skip
@@ -253,7 +253,7 @@ def _user_name() -> str:
         return str(os.geteuid())
 
 
-def _parse_identity(content: bytes, path: str) -> Identity:
+def _parse_identity(content: bytes, path: str) -> NodeIdentity:
     try:
         stored = json.loads(decode(content))
     except ValueError:
@@ -271,4 +271,4 @@ def _parse_identity(content: bytes, path: str) -> Identity:
             f"{path} is damaged: it should be a JSON object with format_version, node_id and cluster_id; "
             f"restore it, or give this node another data.dir"
         )
-    return Identity(node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True)
+    return NodeIdentity(node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, end_draining
-from walrusmq.broker.data_folder import DataFolder, Identity, MetadataMissing
+from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
@@ -37,7 +37,7 @@ from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.clock import Clock, SystemClock
 from walrusmq.runtime.files import Files, OsFiles
-from walrusmq.runtime.life import Life
+from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import naming_setting
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
@@ -83,9 +83,9 @@ class Node:
         settings = self.settings
         self.clock: Clock = clock if clock is not None else SystemClock()
         self.files: Files = files if files is not None else OsFiles()
-        self.me = Identity(-1, "")
+        self.me = NodeIdentity(-1, "")
         self.image = ClusterImage()
-        self.life = Life()
+        self.lifecycle = Lifecycle()
         self.slicer = TimeSlicer(self.clock.monotonic)
         self.proposer = Proposer(self.image, self.slicer)
         self.listen_address: tuple[str, int] = ("", 0)
@@ -109,7 +109,7 @@ class Node:
         self.store.appends.limit_memory(_buffered_bytes(settings))
         self.metrics = new_metrics()
         parts = NodeParts(
-            self.me, settings, self.clock, self.slicer, self.life, self.metrics, self.image, self.proposer
+            self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer
         )
         self.cluster = Cluster(parts)
         self.partitions = partitions = PartitionManager(parts, self.store, self.cluster)
@@ -147,7 +147,7 @@ class Node:
             self.slicer,
         )
         self.monitoring = Monitoring(
-            self.services, self.life, partitions.leases, self.listener, self._dispatcher,
+            self.services, self.lifecycle, partitions.leases, self.listener, self._dispatcher,
             coordinator=lambda: self._coordinator, gateway=lambda: self.gateway,
         )  # fmt: skip
         self.log: MetadataLog
@@ -224,7 +224,7 @@ class Node:
         self._opened.callback(self.monitoring.loop_lag.stop)
         for listener in self._listeners:
             await listener.accept()
-        self.life.is_serving = True
+        self.lifecycle.is_serving = True
 
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
@@ -250,7 +250,7 @@ class Node:
 
         The files end up as after a clean stop, unless the injected ``files`` now refuse writes.
         """
-        self.life.is_killed = True
+        self.lifecycle.is_killed = True
         for listener in self._listeners:
             listener.stop_accepting()
             for connection in list(listener.connections):
@@ -258,11 +258,11 @@ class Node:
         await self.stop()
 
     async def _stop(self) -> None:
-        self.life.is_stopping = True
-        self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.life.is_killed else STOP_GRACE_S)
-        if self.life.is_serving and not self.life.is_killed and len(self.image.live_nodes) > 1:
+        self.lifecycle.is_stopping = True
+        self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
+        if self.lifecycle.is_serving and not self.lifecycle.is_killed and len(self.image.live_nodes) > 1:
             await self.partitions.move_active()
-        self.life.is_serving = False
+        self.lifecycle.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
         self.listener.stop_accepting()
@@ -293,24 +293,24 @@ class Node:
     @property
     def is_stopping(self) -> bool:
         """Whether `stop` has been called."""
-        return self.life.is_stopping
+        return self.lifecycle.is_stopping
 
     @property
     def failure(self) -> BaseException | None:
         """The fatal error, if any: the node can't apply the metadata log, or was removed from the cluster."""
-        return self.life.failure
+        return self.lifecycle.failure
 
     @property
     def has_failed(self) -> asyncio.Event:
         """Set on a fatal error. The node's owner must then stop it."""
-        return self.life.has_failed
+        return self.lifecycle.has_failed
 
     def _withdraw(self) -> None:
         """Stop serving clients, because the cluster has removed this node. It keeps voting until it is expelled."""
-        if not self.life.is_serving:
+        if not self.lifecycle.is_serving:
             return
         logger.error("%s", RemovedFromCluster(self.node_id))
-        self.life.is_serving, self.life.is_withdrawn = False, True
+        self.lifecycle.is_serving, self.lifecycle.is_withdrawn = False, True
         self.services.end_waits()
         self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
 
@@ -320,9 +320,9 @@ class Node:
     def _expelled(self) -> None:
         """Signal that the node is no longer a member, so that its owner stops it."""
         error = RemovedFromCluster(self.node_id)
-        if self.life.is_serving:
+        if self.lifecycle.is_serving:
             logger.error("%s", error)
-        self.life.fail(error)
+        self.lifecycle.fail(error)
 
     def take_changed_settings(self) -> None:
         """Apply the cluster-wide and per-node settings from the image."""
@@ -377,7 +377,7 @@ class Node:
             restore=self._load_image,
             config=RaftConfig(node_id=self.me.node_id, founders=founders),
             peers=self.cluster,
-            on_failure=self.life.fail,
+            on_failure=self.lifecycle.fail,
             on_change=self.cluster.on_change,
             slicer=self.slicer,
             monotonic=self.clock.monotonic,
@@ -405,7 +405,7 @@ class Node:
                 self._coordinator.catch_up()
 
     async def _stop_log(self) -> None:
-        is_killed = self.life.is_killed
+        is_killed = self.lifecycle.is_killed
         await self.rollovers.finish(0.0 if is_killed else ROLLOVERS_GRACE_S)
         if not is_killed:
             await self.cluster.leave(LEAVE_TIMEOUT_S)
@@ -435,8 +435,8 @@ class Node:
 
 
 def _buffered_bytes(settings: Settings) -> int:
-    wanted = settings.max_buffered_bytes
-    return wanted if settings.is_given("max.buffered.bytes") else room_for_buffers(wanted)
+    requested = settings.max_buffered_bytes
+    return requested if settings.is_given("max.buffered.bytes") else room_for_buffers(requested)
 
 
 def _limits(settings: Settings) -> ConnectionLimits:

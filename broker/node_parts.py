@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple
 
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.clock import Clock
-from walrusmq.runtime.life import Life
+from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 class NodeParts(NamedTuple):
     """The parts that nearly all others need."""
 
-    me: Identity
+    me: NodeIdentity
     settings: Settings
     clock: Clock
     slicer: TimeSlicer
-    life: Life
+    lifecycle: Lifecycle
     metrics: Metrics
     image: ClusterImage
     proposer: Proposer

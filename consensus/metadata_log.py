@@ -30,7 +30,7 @@ from walrusmq.consensus.errors import (
 from walrusmq.consensus.forwarding import Forwarding, Peers
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.log import LOG_FILE_BYTES
-from walrusmq.consensus.persistence import NOTHING, Gathered, PersistQueue
+from walrusmq.consensus.persistence import NOTHING, PersistBatch, PersistQueue
 from walrusmq.consensus.proposals import Place, Proposal, Proposals, fail
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, Member
@@ -110,7 +110,7 @@ class MetadataLog:
         self._inbox: list[Message] = []
         self._queue = PersistQueue()
         self._persisting: asyncio.Future[None] | None = None
-        self._persisted: Gathered
+        self._persisted: PersistBatch
         self._next_try_s = 0.0
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
@@ -222,28 +222,28 @@ class MetadataLog:
 
         This may be called while another command is being applied. That command finishes first.
         """
-        answer = asyncio.get_running_loop().create_future()
+        response = asyncio.get_running_loop().create_future()
         refusal = self.refusal(command)
         if refusal is not None:
-            answer.set_exception(refusal)
-        elif not self.takes(command, answer):
-            self._forwarding.send(command, answer, self._monotonic() + PROPOSAL_TIMEOUT_S)
-        return answer
+            response.set_exception(refusal)
+        elif not self.takes(command, response):
+            self._forwarding.send(command, response, self._monotonic() + PROPOSAL_TIMEOUT_S)
+        return response
 
     def take(self, command: bytes) -> asyncio.Future[Place]:
         """Take a forwarded command if this node leads. Returns its place in the log.
 
         Raises NotLeader, and as `propose`.
         """
-        answer: asyncio.Future[Place] = asyncio.get_running_loop().create_future()
+        response: asyncio.Future[Place] = asyncio.get_running_loop().create_future()
         refusal = self.refusal(command)
         if refusal is not None:
-            answer.set_exception(refusal)
+            response.set_exception(refusal)
         elif not self.core.takes_proposals:
-            answer.set_exception(NotLeader(self.core.leader))
+            response.set_exception(NotLeader(self.core.leader))
         else:
-            self._add(Proposal(command, answer, wants_place=True))
-        return answer
+            self._add(Proposal(command, response, wants_place=True))
+        return response
 
     def received(self, message: Message) -> None:
         """Handle a message from another node. The caller must check that the sender is a member.
@@ -263,10 +263,10 @@ class MetadataLog:
         Raises NotLeader, ChangeRefused, and as `propose`.
         """
         place = self.core.change_members(change)
-        answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._proposals.await_outcome(place, answer, self._monotonic() + PROPOSAL_TIMEOUT_S)
+        response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._proposals.await_outcome(place, response, self._monotonic() + PROPOSAL_TIMEOUT_S)
         self._wake.set()
-        await answer
+        await response
 
     async def hand_over(self, among: Collection[int], timeout_s: float) -> None:
         """If this node leads, transfer leadership to a voter ``among`` these, and wait for it to take over.
@@ -439,7 +439,7 @@ class MetadataLog:
         )
         self._persisting.add_done_callback(lambda _: self._wake.set())
 
-    def _write(self, gathered: Gathered, previous_term: int, purge_index: int) -> None:
+    def _write(self, gathered: PersistBatch, previous_term: int, purge_index: int) -> None:
         """In a thread. Raises as `GroupStorage.persist`."""
         if purge_index:
             try:
@@ -474,7 +474,7 @@ class MetadataLog:
         for message in gathered.messages:
             self._send(message)
 
-    def _disk_refused(self, gathered: Gathered, error: Exception, now_s: float) -> None:
+    def _disk_refused(self, gathered: PersistBatch, error: Exception, now_s: float) -> None:
         """Report the known outcomes to waiting proposals. The next round retries."""
         cause = error.__cause__ or error
         is_certain = not isinstance(error, EntriesUncertain)

@@ -11,7 +11,7 @@ from walrusmq.consensus.raft.promises import without_promises_from
 from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot
 
 
-class Gathered(NamedTuple):
+class PersistBatch(NamedTuple):
     """Several Readies combined: what to persist, and the messages to send after that."""
 
     hard_state: HardState | None
@@ -26,10 +26,10 @@ class Gathered(NamedTuple):
         return self.hard_state is not None or self.snapshot is not None or bool(self.entries)
 
 
-NOTHING = Gathered(None, None, [], [], [])
+NOTHING = PersistBatch(None, None, [], [], [])
 
 
-def gather(readies: Iterable[Ready], before: Gathered = NOTHING) -> Gathered:
+def gather(readies: Iterable[Ready], before: PersistBatch = NOTHING) -> PersistBatch:
     """Combine ``before`` with the Readies. Later ones continue earlier ones, or replace their entries."""
     hard_state, snapshot = before.hard_state, before.snapshot
     entries, marks, messages = list(before.entries), list(before.marks), list(before.messages)
@@ -48,7 +48,7 @@ def gather(readies: Iterable[Ready], before: Gathered = NOTHING) -> Gathered:
         if ready.must_persist:
             marks.append(ready.mark)
         messages += ready.messages_after
-    return Gathered(hard_state, snapshot, entries, marks, messages)
+    return PersistBatch(hard_state, snapshot, entries, marks, messages)
 
 
 class PersistQueue:
@@ -58,7 +58,7 @@ class PersistQueue:
 
     def __init__(self) -> None:
         self._readies: deque[Ready] = deque()
-        self._refused: Gathered | None = None
+        self._refused: PersistBatch | None = None
 
     def __bool__(self) -> bool:
         return bool(self._readies) or self._refused is not None
@@ -74,13 +74,13 @@ class PersistQueue:
         if ready.must_persist or ready.messages_after:
             self._readies.append(ready)
 
-    def take(self) -> Gathered:
+    def take(self) -> PersistBatch:
         """Take all of them, combined."""
         gathered = gather(self._readies, self._refused or NOTHING)
         self._refused = None
         self._readies.clear()
         return gathered
 
-    def put_back(self, gathered: Gathered) -> None:
+    def put_back(self, gathered: PersistBatch) -> None:
         """Requeue the Readies at the front, because the disk failed."""
         self._refused = gathered

@@ -163,15 +163,15 @@ class Proposals:
 
 
 def _resolve(undecided: _Undecided, term: int, result: Any, refusal: KafkaError | None) -> None:
-    answer = undecided.answer
-    if answer.done():
+    response = undecided.answer
+    if response.done():
         return
     if term != undecided.term:
-        answer.set_exception(ProposalRefused("another command was committed in its place: it had no effect"))
+        response.set_exception(ProposalRefused("another command was committed in its place: it had no effect"))
     elif refusal is not None:
-        answer.set_exception(refusal)
+        response.set_exception(refusal)
     else:
-        answer.set_result(result)
+        response.set_result(result)
 
 
 def fail(answer: asyncio.Future[Any], error: BaseException) -> None:

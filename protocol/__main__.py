@@ -104,12 +104,12 @@ def show_api(name: str, version: str) -> int:
 
 
 def _classes(name: str) -> list[type]:
-    wanted = name.lower()
+    requested = name.lower()
     for api in API_BY_KEY.values():
-        if wanted in (str(api.key), api.name.lower()):
+        if requested in (str(api.key), api.name.lower()):
             return [api.request, api.response]
     declared = [cls for api in API_BY_KEY.values() for cls in (api.request, api.response)]
-    return [cls for cls in (*declared, *MESSAGES_BY_NAME.values()) if cls.__name__.lower() == wanted]
+    return [cls for cls in (*declared, *MESSAGES_BY_NAME.values()) if cls.__name__.lower() == requested]
 
 
 def _refuse(reason: str) -> int:

@@ -98,7 +98,7 @@ def format_character(construct: FormatField) -> str:
     return str(character)
 
 
-def least_bytes(construct: Any) -> int:
+def min_bytes(construct: Any) -> int:
     """The smallest number of bytes that a construct takes."""
     match construct:
         case FormatField():
@@ -108,7 +108,7 @@ def least_bytes(construct: Any) -> int:
         case Prefixed(compact=False):
             return int(construct.plain_length.length)
         case StructAdapter():
-            return sum(least_bytes(member.subcon) for member in construct.subcon.subcons)
+            return sum(min_bytes(member.subcon) for member in construct.subcon.subcons)
         case Absent():
             return 0
         case Prefixed() | OrNull() | TaggedFields() | UnsignedVarint():

@@ -15,7 +15,7 @@ from typing import Any
 
 from construct import FormatField
 
-from walrusmq.protocol.compiler import UUID_FORMAT, Run, Source, format_character, least_bytes
+from walrusmq.protocol.compiler import UUID_FORMAT, Run, Source, format_character, min_bytes
 from walrusmq.protocol.errors import MalformedMessage, TooManyElements
 from walrusmq.protocol.layout import MIN_TAGGED_FIELD_BYTES, Absent, StructAdapter, TaggedFields, max_elements
 from walrusmq.protocol.primitives import (
@@ -285,12 +285,12 @@ class _DecoderWriter:
     def _check_count(self, construct: Array) -> None:
         # Like Kafka, refuse a count above the bytes left, even if the elements take no bytes. A compact count
         # of one byte needs no check: each element has at least its tagged fields, and they run out soon enough.
-        least = least_bytes(construct.element)
-        assert least or not construct.compact, f"{self._label()}: elements of no bytes"
+        minimum = min_bytes(construct.element)
+        assert minimum or not construct.compact, f"{self._label()}: elements of no bytes"
         if construct.compact:
-            count, condition = "n - 1", f"(n - 1) * {least} > limit - p"
+            count, condition = "n - 1", f"(n - 1) * {minimum} > limit - p"
         else:
-            count, condition = "n", f"not 0 <= n * {max(1, least)} <= limit - p"
+            count, condition = "n", f"not 0 <= n * {max(1, minimum)} <= limit - p"
         with self.source.block(f"if {condition}:"):
             self.source.line(f"raise bad_length({self._label()}, {count}, limit - p)")
 

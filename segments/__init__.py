@@ -4,8 +4,8 @@
   writes, and ``commit`` syncs. ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
-  its ``facts`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
-  nodes, ``held_segments`` and ``copied_files``. At startup, ``folder_use`` notices a restore by the ``stamps``.
+  its ``segment`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
+  nodes, ``local_segments`` and ``copied_files``. At startup, ``folder_use`` notices a restore by the ``stamps``.
 - Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` files and threads.
   Obsolete files go to ``removals``, and ``missing_codecs`` says what to install.
 """

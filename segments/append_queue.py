@@ -60,7 +60,7 @@ Done = Callable[["Appended | KafkaError"], None]
 """Gets what `AppendQueue.append` would have returned or raised."""
 
 
-class Waiting:
+class QueuedBatch:
     """A queued batch."""
 
     __slots__ = ("batch", "done", "is_checked", "is_overdue", "is_withdrawn", "sender", "size", "timer")
@@ -90,7 +90,7 @@ class HandedOver(NamedTuple):
     done: Done
 
 
-class _Line:
+class _PartitionQueue:
     """One partition's queue."""
 
     __slots__ = (
@@ -108,11 +108,11 @@ class _Line:
 
     def __init__(self, partition: Partition) -> None:
         self.partition = partition
-        self.ready: deque[Waiting] = deque()
+        self.ready: deque[QueuedBatch] = deque()
         """In the order in which they will be appended."""
-        self.unpacking: dict[int, deque[Waiting]] = {}
+        self.unpacking: dict[int, deque[QueuedBatch]] = {}
         """By sender. The first batch is being unpacked, and the others wait for it."""
-        self.early: dict[int, list[Waiting]] = {}
+        self.early: dict[int, list[QueuedBatch]] = {}
         """By producer id: batches that wait for the producer's earlier ones."""
         self.waiting_bytes = 0
         self.waiting_batches = 0
@@ -137,7 +137,7 @@ class AppendQueue:
         self._now_ms = now_ms
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
-        self._lines: dict[Partition, _Line] = {}
+        self._lines: dict[Partition, _PartitionQueue] = {}
         self._waiting_of: Counter[int] = Counter()
         """The number of queued batches per sender."""
         self._settled: asyncio.Future[None] | None = None
@@ -153,7 +153,7 @@ class AppendQueue:
 
     def append(
         self, partition: Partition, batch: memoryview, done: Done, sender: int = UNKNOWN_SENDER
-    ) -> Appended | Waiting:
+    ) -> Appended | QueuedBatch:
         """Append a batch now and return the result, or queue a copy and call `done` later.
 
         A batch of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done. Batches
@@ -197,7 +197,7 @@ class AppendQueue:
 
     def refuse(self, partition: Partition, why: str) -> None:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
-        line = self._lines.setdefault(partition, _Line(partition))
+        line = self._lines.setdefault(partition, _PartitionQueue(partition))
         line.refusal = partial(KafkaStorageError, why)
         self._soon(line)
 
@@ -230,8 +230,8 @@ class AppendQueue:
         done: Done,
         sender: int,
         refusal: InvalidTimestamp | None = None,
-    ) -> Waiting:
-        line = self._lines.get(partition) or _Line(partition)
+    ) -> QueuedBatch:
+        line = self._lines.get(partition) or _PartitionQueue(partition)
         if line.refusal is not None or self._is_full(line, len(batch), sender):
             if refusal is not None:
                 raise refusal
@@ -243,7 +243,7 @@ class AppendQueue:
         partition.takes_directly = False
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
             batch = memoryview(bytearray(batch))
-        waiting = Waiting(batch, done, sender)
+        waiting = QueuedBatch(batch, done, sender)
         line.waiting_bytes += waiting.size
         line.waiting_batches += 1
         self.waiting_bytes += waiting.size
@@ -252,7 +252,7 @@ class AppendQueue:
         self._add(line, waiting)
         return waiting
 
-    def _is_full(self, line: _Line, size: int, sender: int) -> bool:
+    def _is_full(self, line: _PartitionQueue, size: int, sender: int) -> bool:
         """Whether the queue is full. One batch always fits, however large the topic allows it to be."""
         room = 1 if sender in self._waiting_of else ROOM_FOR_NEWCOMERS
         return bool(self.waiting_batches) and (
@@ -262,7 +262,7 @@ class AppendQueue:
             or self.waiting_batches >= MAX_WAITING_BATCHES * room
         )
 
-    def _add(self, line: _Line, waiting: Waiting) -> None:
+    def _add(self, line: _PartitionQueue, waiting: QueuedBatch) -> None:
         batches = line.unpacking.get(waiting.sender)
         if batches is None:
             line.unpacking[waiting.sender] = deque((waiting,))
@@ -270,7 +270,7 @@ class AppendQueue:
         else:
             batches.append(waiting)
 
-    def _unpack(self, line: _Line, sender: int) -> None:
+    def _unpack(self, line: _PartitionQueue, sender: int) -> None:
         """Start unpacking the sender's next batch that needs it. Those before it are ready."""
         batches = line.unpacking[sender]
         while batches:
@@ -287,7 +287,7 @@ class AppendQueue:
         if line.ready or not batches:
             self._soon(line)
 
-    def _unpacked(self, line: _Line, sender: int, outcome: memoryview | BaseException) -> None:
+    def _unpacked(self, line: _PartitionQueue, sender: int, outcome: memoryview | BaseException) -> None:
         if line.is_handed_over:
             return
         waiting = line.unpacking[sender].popleft()
@@ -309,12 +309,12 @@ class AppendQueue:
         partition.refuse(batch, refusal, self._now_ms())
         return refusal
 
-    def _soon(self, line: _Line) -> None:
+    def _soon(self, line: _PartitionQueue) -> None:
         if not line.is_due:
             line.is_due = True
             self._slicer.schedule(partial(self._append_ready, line))
 
-    def _append_ready(self, line: _Line) -> None:
+    def _append_ready(self, line: _PartitionQueue) -> None:
         """Append the partition's ready batches, until it is time to yield."""
         line.is_due = False
         ends_s = self._slicer.deadline()
@@ -342,7 +342,7 @@ class AppendQueue:
         if not (line.waiting_batches or line.refusal) and self._lines.get(partition) is line:
             del self._lines[partition]
 
-    def _outcome(self, line: _Line, waiting: Waiting) -> Appended | KafkaError | None:
+    def _outcome(self, line: _PartitionQueue, waiting: QueuedBatch) -> Appended | KafkaError | None:
         """The outcome of an append, or None while a thread writes it."""
         partition, now_ms = line.partition, self._now_ms()
         try:
@@ -361,7 +361,7 @@ class AppendQueue:
         except Exception as error:
             return append_error(partition, error)
 
-    def _step_aside(self, line: _Line, waiting: Waiting) -> None:
+    def _step_aside(self, line: _PartitionQueue, waiting: QueuedBatch) -> None:
         """Hold a batch back until another one of its producer is appended, or its time is up."""
         partition, producer_id = line.partition, parse_header(waiting.batch).producer_id
         line.early.setdefault(producer_id, []).append(waiting)
@@ -370,26 +370,26 @@ class AppendQueue:
             if self.look_for_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
                 self.look_for_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
 
-    def _admitted(self, partition: Partition, waiting: Waiting) -> None:
+    def _admitted(self, partition: Partition, waiting: QueuedBatch) -> None:
         if (line := self._lines.get(partition)) is not None:
             self._retry_early(line, waiting)
 
-    def _overdue(self, line: _Line, waiting: Waiting) -> None:
+    def _overdue(self, line: _PartitionQueue, waiting: QueuedBatch) -> None:
         waiting.is_overdue = True
         self._retry_early(line, waiting)
 
-    def _retry_early(self, line: _Line, waiting: Waiting) -> None:
+    def _retry_early(self, line: _PartitionQueue, waiting: QueuedBatch) -> None:
         """Requeue the batches of this one's producer that have stepped aside."""
         line.ready += line.early.pop(parse_header(waiting.batch).producer_id, ())
         self._soon(line)
 
-    def _check(self, line: _Line) -> None:
+    def _check(self, line: _PartitionQueue) -> None:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
         line.is_writing = True
         work = partial(checked, line.ready[0].batch, line.partition.config)
         line.partition.shared.background.run(work).add_done_callback(partial(self._checked, line))
 
-    def _checked(self, line: _Line, check: asyncio.Future[memoryview]) -> None:
+    def _checked(self, line: _PartitionQueue, check: asyncio.Future[memoryview]) -> None:
         line.is_writing = False
         error = check.exception()
         if line.is_handed_over:
@@ -401,14 +401,16 @@ class AppendQueue:
             self._report(line, line.ready.popleft(), self._not_unpacked(line.partition, waiting.batch, error))
         self._soon(line)
 
-    def _make_file(self, line: _Line) -> None:
+    def _make_file(self, line: _PartitionQueue) -> None:
         """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""
         line.is_writing = True
         log = line.partition.log
         log.folder.is_made = True
         line.partition.shared.background.run(log.make_file).add_done_callback(partial(self._file_made, line, log))
 
-    def _file_made(self, line: _Line, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]) -> None:
+    def _file_made(
+        self, line: _PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]
+    ) -> None:
         line.is_writing = False
         log.file_error = made.exception()
         if log.file_error is None:
@@ -417,20 +419,20 @@ class AppendQueue:
                 log.file.close()
         self._soon(line)
 
-    def _written(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
+    def _written(self, line: _PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
         """Called when a thread has written the first batch, or has failed to."""
         line.is_writing = False
         self._report(line, waiting, outcome)
         self._soon(line)
 
-    def _report(self, line: _Line, waiting: Waiting, outcome: Appended | KafkaError) -> None:
+    def _report(self, line: _PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
         """Dequeue a batch, and report its outcome."""
         self._release(line, waiting)
         if line.early and isinstance(outcome, Appended):
             self._retry_early(line, waiting)
         _report(line.partition, waiting, outcome)
 
-    def _release(self, line: _Line, waiting: Waiting) -> None:
+    def _release(self, line: _PartitionQueue, waiting: QueuedBatch) -> None:
         if waiting.timer is not None:
             waiting.timer.cancel()
         line.waiting_bytes -= waiting.size
@@ -444,7 +446,7 @@ class AppendQueue:
             self._settled.set_result(None)
 
 
-def _report(partition: Partition, waiting: Waiting, outcome: Appended | KafkaError) -> None:
+def _report(partition: Partition, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
     """Report a batch's outcome. A failing callback doesn't affect other batches."""
     try:
         waiting.done(outcome)

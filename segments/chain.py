@@ -9,8 +9,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.sealed_log import SealedLog
+from walrusmq.segments.segment import SealedSegment
 
 
 class Chain:
@@ -22,7 +22,7 @@ class Chain:
         self,
         sealed: Sequence[SealedSegment],
         make_log: Callable[[SealedSegment], SealedLog],
-        holds: Callable[[SealedSegment], bool] = lambda facts: True,
+        holds: Callable[[SealedSegment], bool] = lambda segment: True,
     ) -> None:
         self.sealed = list(sealed)
         """The facts, oldest first."""
@@ -30,7 +30,7 @@ class Chain:
         """Whether a segment's files are on this node."""
         self._make_log = make_log
         self._logs: dict[int, SealedLog] = {}
-        self._first_offsets = [facts.first_offset for facts in self.sealed]
+        self._first_offsets = [segment.first_offset for segment in self.sealed]
         self._max_timestamps: list[int] | None = None
 
     def __len__(self) -> int:
@@ -43,45 +43,45 @@ class Chain:
     def at_timestamp(self, timestamp: int) -> int:
         """The index of the first segment with a record at or after that time, or else the chain's length."""
         if self._max_timestamps is None:
-            self._max_timestamps = list(accumulate((facts.max_timestamp for facts in self.sealed), max))
+            self._max_timestamps = list(accumulate((segment.max_timestamp for segment in self.sealed), max))
         return bisect_left(self._max_timestamps, timestamp)
 
     def at_epoch(self, epoch: int) -> int:
         """The index of the first segment with a greater leader epoch, or else the chain's length."""
-        return bisect_right(self.sealed, epoch, key=lambda facts: facts.leader_epoch)
+        return bisect_right(self.sealed, epoch, key=lambda segment: segment.leader_epoch)
 
     def log(self, place: int) -> SealedLog:
         """The log of the segment at an index."""
-        facts = self.sealed[place]
-        log = self._logs.get(facts.id)
+        segment = self.sealed[place]
+        log = self._logs.get(segment.id)
         if log is None:
-            log = self._logs[facts.id] = self._make_log(facts)
+            log = self._logs[segment.id] = self._make_log(segment)
         return log
 
     def add(self, log: SealedLog) -> None:
         """Add a newly sealed segment."""
-        facts = log.facts
-        assert not self.sealed or self.sealed[-1].end_offset <= facts.first_offset, "an overlap in the chain"
-        self.sealed.append(facts)
-        self._first_offsets.append(facts.first_offset)
-        self._logs[facts.id] = log
+        segment = log.segment
+        assert not self.sealed or self.sealed[-1].end_offset <= segment.first_offset, "an overlap in the chain"
+        self.sealed.append(segment)
+        self._first_offsets.append(segment.first_offset)
+        self._logs[segment.id] = log
         self._max_timestamps = None
 
     def drop_below(self, offset: int) -> list[SealedSegment]:
         """Remove the segments that end at or before `offset`, and return their facts."""
-        count = bisect_right(self.sealed, offset, key=lambda facts: facts.end_offset)
+        count = bisect_right(self.sealed, offset, key=lambda segment: segment.end_offset)
         dropped = self.sealed[:count]
         del self.sealed[:count]
         del self._first_offsets[:count]
-        for facts in dropped:
-            self._let_go(facts.id)
+        for segment in dropped:
+            self._let_go(segment.id)
         self._max_timestamps = None
         return dropped
 
-    def replace(self, place: int, facts: SealedSegment) -> None:
+    def replace(self, place: int, segment: SealedSegment) -> None:
         """Replace the segment at an index with its compacted generation."""
         self._let_go(self.sealed[place].id)
-        self.sealed[place] = facts
+        self.sealed[place] = segment
         self._max_timestamps = None
 
     def remove(self, place: int) -> None:
@@ -119,14 +119,14 @@ async def expired(
     expires if all its records were deleted before it was sealed.
     """
     start: int | None = None
-    excess = open_size + sum(facts.size_bytes for facts in sealed) - retention_bytes if retention_bytes >= 0 else -1
-    for facts in sealed:
-        if facts.end_offset > log_start_offset and excess < facts.size_bytes:
+    excess = open_size + sum(segment.size_bytes for segment in sealed) - retention_bytes if retention_bytes >= 0 else -1
+    for segment in sealed:
+        if segment.end_offset > log_start_offset and excess < segment.size_bytes:
             if retention_ms < 0:
                 break
-            newest_ms = facts.max_timestamp if facts.max_timestamp >= 0 else await written_ms(facts)
+            newest_ms = segment.max_timestamp if segment.max_timestamp >= 0 else await written_ms(segment)
             if newest_ms >= now_ms - retention_ms:
                 break
-        excess -= facts.size_bytes
-        start = max(facts.end_offset, log_start_offset)
+        excess -= segment.size_bytes
+        start = max(segment.end_offset, log_start_offset)
     return start

@@ -79,11 +79,11 @@ class CommitThread:
 
     def request(self, log: OpenLog, done: SyncDone) -> None:
         """Sync soon: all appends of this loop iteration share the sync. `done` is called on the loop."""
-        wanted = self._wanted
-        if log not in wanted:
-            if not wanted:
+        requested = self._wanted
+        if log not in requested:
+            if not requested:
                 self._running_loop().call_soon(self._hand_over)
-            wanted[log] = done
+            requested[log] = done
 
     def request_later(self, log: OpenLog, done: SyncDone) -> None:
         """Sync within `fsync.interval.ms`, after any urgent syncs."""
@@ -130,8 +130,8 @@ class CommitThread:
         return self._loop
 
     def _hand_over(self) -> None:
-        wanted, self._wanted = self._wanted, {}
-        self._put(wanted, is_urgent=True)
+        requested, self._wanted = self._wanted, {}
+        self._put(requested, is_urgent=True)
 
     def _hand_over_dirty(self) -> None:
         dirty, self._dirty = self._dirty, {}
@@ -273,7 +273,7 @@ class CommitThread:
         A power loss drops both this mark and the cache.
         """
         with suppress(OSError):
-            self._files.close(self._files.open(log.folder.file(log.facts.id, UNSYNCED), create=True))
+            self._files.close(self._files.open(log.folder.file(log.segment.id, UNSYNCED), create=True))
 
     def _sync_by_path(self, path: str) -> None:
         """Sync a file that the pool had to close. Linux (since 4.17) still reports its earlier write errors."""

@@ -18,12 +18,12 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.compaction import CompactionRules, Kept, NewestOffsets, compacted
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder
 from walrusmq.segments.log.small_files import unwrap, wrap
 from walrusmq.segments.lookups import batch_with_max_timestamp
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 if TYPE_CHECKING:
     from walrusmq.protocol.records.header import BatchHeader
@@ -48,13 +48,13 @@ def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int) -> 
     write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _OFFSET.pack(offset)))
 
 
-def first_timestamp(files: Files, folder: PartitionFolder, facts: SealedSegment) -> int:
+def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:
     """The largest timestamp (ms) of a segment's first batch. Raises OSError, DamagedLog."""
-    if not facts.size_bytes:
+    if not segment.size_bytes:
         return NO_TIMESTAMP
-    fd = files.open(folder.file(facts.id, LOG, facts.generation))
+    fd = files.open(folder.file(segment.id, LOG, segment.generation))
     try:
-        _, header = next(scan_headers(partial(files.pread, fd), 0, facts.size_bytes))
+        _, header = next(scan_headers(partial(files.pread, fd), 0, segment.size_bytes))
     finally:
         files.close(fd)
     return header.max_timestamp
@@ -74,8 +74,8 @@ class CompactedFiles:
 
     def note(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
         """Collect keys from an offset on, until the key map is full."""
-        for facts in segments:
-            for header, data in self._batches(facts):
+        for segment in segments:
+            for header, data in self._batches(segment):
                 if header.last_offset < from_offset:
                     continue
                 if not newest.has_room_for(header):
@@ -85,18 +85,18 @@ class CompactedFiles:
         newest.settle()
 
     def compact(
-        self, facts: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
+        self, segment: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
     ) -> SealedSegment | None:
         """Write a segment's next generation and return its facts. Size 0 means empty, and None means unchanged.
 
         If the segment must stay in the chain, its last batch is kept, even without records.
         """
-        writer = _Writer(self._files, self._folder, facts, generation)
+        writer = _Writer(self._files, self._folder, segment, generation)
         unchanged_bytes = 0
         is_over = True
         try:
-            batches = (data for _, data in self._batches(facts))
-            for kept in compacted(batches, newest, self._rules, facts.end_offset - 1, self._pace.step):
+            batches = (data for _, data in self._batches(segment))
+            for kept in compacted(batches, newest, self._rules, segment.end_offset - 1, self._pace.step):
                 header = kept.header
                 if kept.is_as_it_was:
                     unchanged_bytes += len(kept.data)
@@ -105,8 +105,8 @@ class CompactedFiles:
                 writer.add(kept)
             if is_over and may_leave:
                 writer.discard()
-                return replace(facts, generation=generation, size_bytes=0)
-            if unchanged_bytes == facts.size_bytes:
+                return replace(segment, generation=generation, size_bytes=0)
+            if unchanged_bytes == segment.size_bytes:
                 writer.discard()
                 return None
             return writer.finish()
@@ -114,15 +114,15 @@ class CompactedFiles:
             writer.discard()
             raise
 
-    def _batches(self, facts: SealedSegment) -> Iterator[tuple[BatchHeader, bytes]]:
-        if not facts.size_bytes:
+    def _batches(self, segment: SealedSegment) -> Iterator[tuple[BatchHeader, bytes]]:
+        if not segment.size_bytes:
             return
-        fd = self._files.open(self._folder.file(facts.id, LOG, facts.generation))
+        fd = self._files.open(self._folder.file(segment.id, LOG, segment.generation))
         try:
             size = self._files.size(fd)
-            if size < facts.size_bytes:
-                raise DamagedLog(size, f"{facts.size_bytes - size} bytes are missing")
-            for position, header in scan_headers(partial(self._files.pread, fd), 0, facts.size_bytes):
+            if size < segment.size_bytes:
+                raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
+            for position, header in scan_headers(partial(self._files.pread, fd), 0, segment.size_bytes):
                 self._pace.step()
                 yield header, read_exactly(self._files, fd, header.size_bytes, position)
         finally:
@@ -132,17 +132,17 @@ class CompactedFiles:
 class _Writer:
     """Writes a new generation of a segment's log."""
 
-    def __init__(self, files: Files, folder: PartitionFolder, facts: SealedSegment, generation: int) -> None:
+    def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int) -> None:
         self._files = files
         self._folder = folder
-        self._facts = facts
+        self._facts = segment
         self._generation = generation
-        self._indexes = SegmentIndexes(facts.first_offset)
+        self._indexes = SegmentIndexes(segment.first_offset)
         self._max_timestamp = NO_TIMESTAMP
         self._waiting: list[bytes | memoryview] = []
         self._waiting_bytes = 0
         self._position = 0
-        self._fd = files.open(folder.file(facts.id, LOG, generation), create=True)
+        self._fd = files.open(folder.file(segment.id, LOG, generation), create=True)
         files.ftruncate(self._fd, 0)
 
     def add(self, kept: Kept) -> None:
@@ -158,19 +158,19 @@ class _Writer:
     def finish(self) -> SealedSegment:
         """Sync the file, and return its facts."""
         self._write()
-        files, facts = self._files, self._facts
+        files, segment = self._files, self._facts
         if self._max_timestamp < 0:  # the file's time is the age of its records
-            written_ms = files.modified_ms(self._folder.file(facts.id, LOG, facts.generation))
-            files.set_modified_ms(self._folder.file(facts.id, LOG, self._generation), written_ms)
+            written_ms = files.modified_ms(self._folder.file(segment.id, LOG, segment.generation))
+            files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
         files.fdatasync(self._fd)
         files.sync_folder(self._folder.path)
         max_timestamp_offset = batch_with_max_timestamp(files, self._fd, self._indexes, self._position)
-        index_files = IndexFiles(files, self._folder, facts.id, self._generation)
+        index_files = IndexFiles(files, self._folder, segment.id, self._generation)
         if index_files.are_behind(self._position):
-            index_files.write(index_files.take(self._indexes, self._position, facts.end_offset))
+            index_files.write(index_files.take(self._indexes, self._position, segment.end_offset))
         self._close()
         return replace(
-            facts,
+            segment,
             generation=self._generation,
             size_bytes=self._position,
             max_timestamp=self._max_timestamp,

@@ -28,7 +28,7 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebased, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 HASH_BYTES = 16
 """Keys with the same hash would be confused, which doesn't happen with 128 bits. Shorter keys aren't hashed."""
@@ -49,14 +49,14 @@ def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: 
     """What could be compacted. A segment with a record younger than `min_lag_ms` stays, with all that come after it."""
     clean_bytes = dirty_bytes = 0
     dirty: list[SealedSegment] = []
-    for facts in sealed:
-        if facts.end_offset <= cleaned_offset:
-            clean_bytes += facts.size_bytes
+    for segment in sealed:
+        if segment.end_offset <= cleaned_offset:
+            clean_bytes += segment.size_bytes
             continue
-        if min_lag_ms and facts.max_timestamp > now_ms - min_lag_ms:
+        if min_lag_ms and segment.max_timestamp > now_ms - min_lag_ms:
             break
-        dirty.append(facts)
-        dirty_bytes += facts.size_bytes
+        dirty.append(segment)
+        dirty_bytes += segment.size_bytes
     return CleaningPlan(dirty, dirty_bytes / (clean_bytes + dirty_bytes) if dirty_bytes else 0.0)
 
 

@@ -20,12 +20,12 @@ from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.log_walk import find_batch
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.missing_codecs import warn_of
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 MAX_LOOKUP_BYTES = 32 << 20
 """The limit on unpacked bytes for one lookup in one log."""
@@ -34,7 +34,7 @@ HEADER_COST_BYTES = 256
 RECORD_COST_BYTES = 64
 """The minimum cost of a record."""
 
-SearchElsewhere = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
+SearchRemote = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
 """As `search_sealed`, for a segment that other nodes hold (see `shared.Elsewhere`)."""
 
 
@@ -97,7 +97,7 @@ async def first_in_chain(
     files: Files,
     searches: Background,
     chain: Chain,
-    search_elsewhere: SearchElsewhere,
+    search_remote: SearchRemote,
     timestamp: int,
     start_offset: int,
 ) -> tuple[int, int] | None:
@@ -107,22 +107,22 @@ async def first_in_chain(
     """
     offset = start_offset
     while (place := _next_place(chain, timestamp, offset)) is not None:
-        facts = chain.sealed[place]
-        if chain.holds(facts):
+        segment = chain.sealed[place]
+        if chain.holds(segment):
             found = await search_sealed(files, searches, chain.log(place), timestamp, offset)
         else:
-            found = await search_elsewhere(facts, timestamp, offset)
+            found = await search_remote(segment, timestamp, offset)
         if found is not None:
             return found
-        offset = facts.end_offset
+        offset = segment.end_offset
     return None
 
 
 def _next_place(chain: Chain, timestamp: int, offset: int) -> int | None:
     """The current index of the next segment that ends after `offset` and has a late enough record."""
     for place in range(max(chain.at_timestamp(timestamp), chain.at_offset(offset), 0), len(chain)):
-        facts = chain.sealed[place]
-        if facts.max_timestamp >= timestamp and facts.end_offset > offset:
+        segment = chain.sealed[place]
+        if segment.max_timestamp >= timestamp and segment.end_offset > offset:
             return place
     return None
 
@@ -138,7 +138,7 @@ async def search_sealed(
     try:
         return await first_in_log(files, searches, log.file, indexes, log.size_bytes, timestamp, start_offset)
     except (KafkaStorageError, DamagedLog):
-        log.doubt()
+        log.mark_suspect()
         raise
 
 

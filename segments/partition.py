@@ -1,8 +1,8 @@
 """One partition on the node that leads it: appends to the open segment, their acknowledgement, the next segment.
 
-An append has three steps: `place` checks the batch and gives it its offsets, the batch is written, and `finish_append`
-makes it part of the log. Only the first step and the disk can refuse a batch. All calls are made on the event loop's
-thread, and most are synchronous.
+An append has three steps: `validate` checks the batch and gives it its offsets, the batch is written, and
+`finish_append` makes it part of the log. Only the first step and the disk can refuse a batch. All calls are made on the
+event loop's thread, and most are synchronous.
 """
 
 from __future__ import annotations
@@ -34,7 +34,6 @@ from walrusmq.protocol.records.header import (
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.commit import Acknowledged, Acknowledgements, LogSync
-from walrusmq.segments.facts import OpenSegment, SealedSegment
 from walrusmq.segments.lease import ENDLESS
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT
@@ -44,7 +43,8 @@ from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, Timesta
 from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.preparation import time_to_check
 from walrusmq.segments.reading import ReadEnds
-from walrusmq.segments.shared import Shared
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 
 logger = logging.getLogger("walrusmq.segments")
@@ -72,7 +72,7 @@ class Appended(NamedTuple):
     """Whether it is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
 
-Placed = tuple[int, int, int, int, int, int, int]
+ValidatedBatch = tuple[int, int, int, int, int, int, int]
 """A batch that is ready to be written. It is a plain tuple, because that is faster: size, entries, largest timestamp,
 log append time, and the producer's id, epoch and first sequence number."""
 
@@ -104,7 +104,7 @@ class Partition(PartitionLog):
 
     def __init__(
         self,
-        shared: Shared,
+        shared: StoreResources,
         topic: str,
         topic_id: bytes,
         index: int,
@@ -175,19 +175,19 @@ class Partition(PartitionLog):
 
     def append_fields(self, batch: memoryview, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
         """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`."""
-        placed = self.place(batch, now_ms)
-        if type(placed) is Appended:
-            return placed
+        validated = self.validate(batch, now_ms)
+        if type(validated) is Appended:
+            return validated
         started = perf_counter()
         try:
             self.log.write(batch)
         except OSError as error:
-            raise self.write_failed(placed, error, now_ms) from error
+            raise self.write_failed(validated, error, now_ms) from error
         if perf_counter() - started > SLOW_WRITE_S:
             self.shared.slow_writes.note(self, perf_counter() - started)
-        return self.finish_append(placed, now_ms, sender)
+        return self.finish_append(validated, now_ms, sender)
 
-    def place(self, batch: memoryview, now_ms: int, is_checked: bool = False) -> Placed | Appended:
+    def validate(self, batch: memoryview, now_ms: int, is_checked: bool = False) -> ValidatedBatch | Appended:
         """Check a batch and patch its header for the end of the log. For a duplicate, return the original's offsets.
 
         `is_checked` says that the batch has already passed `check_batch`. No other batch may be placed until
@@ -226,9 +226,9 @@ class Partition(PartitionLog):
         pack_place(batch, 0, self.log.end_offset, length, self.leader_epoch)
         return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
 
-    def finish_append(self, placed: Placed, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
+    def finish_append(self, validated: ValidatedBatch, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
         """Make a written batch part of the log, and return the fields of `Appended`."""
-        size, entries, max_timestamp, append_time_ms, producer_id, epoch, sequence = placed
+        size, entries, max_timestamp, append_time_ms, producer_id, epoch, sequence = validated
         log = self.log
         base_offset = log.end_offset
         log.advance(size, entries, max_timestamp)
@@ -250,9 +250,9 @@ class Partition(PartitionLog):
         is_acknowledged = True if self._never_syncs else self._sync_later(end_offset)
         return base_offset, end_offset, append_time_ms, is_acknowledged
 
-    def write_failed(self, placed: Placed, error: OSError, now_ms: int) -> KafkaStorageError:
+    def write_failed(self, validated: ValidatedBatch, error: OSError, now_ms: int) -> KafkaStorageError:
         """Record that the disk refused a batch, and return the error for its producer."""
-        *_, producer_id, epoch, sequence = placed
+        *_, producer_id, epoch, sequence = validated
         self.shared.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
@@ -296,7 +296,7 @@ class Partition(PartitionLog):
     def open_next(self, segment: OpenSegment, sealed: SealedSegment) -> None:
         """The rollover was recorded: `segment` takes the appends from now on."""
         log = self.log
-        assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.facts.id, log.end_offset, log.position)
+        assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.segment.id, log.end_offset, log.position)
         assert segment.first_offset == sealed.end_offset
         sealed_log = self.shared.make_sealed_log(log.folder, sealed)
         sealed_log.adopt(log)
@@ -359,7 +359,7 @@ class Partition(PartitionLog):
                 self.producers.refuse(producer_id, epoch, sequence, error, now_ms)
             raise
 
-    def _doubt_open_log(self) -> None:
+    def _mark_open_log_suspect(self) -> None:
         if self.is_open and self.on_full is not None:
             self.on_full(self, "recovery")
 
@@ -372,7 +372,7 @@ class Partition(PartitionLog):
         reason = self.thresholds.passed_twice(self.log, now_ms)
         if reason is None:
             return
-        if self.log.end_offset - self.log.facts.first_offset >= MAX_ENTRIES:
+        if self.log.end_offset - self.log.segment.first_offset >= MAX_ENTRIES:
             self.stop()
         if self.on_full is not None:
             self.on_full(self, reason)

@@ -23,8 +23,7 @@ from walrusmq.protocol.records.batch import encode_batch
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment, place_of
-from walrusmq.segments.log.checkpoint import TrustedPoint
+from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.producer_files import save_producers
@@ -32,8 +31,9 @@ from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.lookups import first_in_chain, first_in_log
-from walrusmq.segments.reading import OffsetInGap, ReadEnds, UnreadableStretches, cut_region, read_sealed
-from walrusmq.segments.shared import Shared
+from walrusmq.segments.reading import OffsetInGap, ReadEnds, UnreadableRanges, cut_region, read_sealed
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment, place_of
+from walrusmq.segments.shared import StoreResources
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -62,7 +62,7 @@ class PartitionLog(ABC):
 
     def __init__(
         self,
-        shared: Shared,
+        shared: StoreResources,
         topic: str,
         topic_id: bytes,
         index: int,
@@ -81,14 +81,14 @@ class PartitionLog(ABC):
         self.log = log
         self.producers = producers
         self.log_start_offset = log_start_offset
-        self.leader_epoch = log.facts.leader_epoch
+        self.leader_epoch = log.segment.leader_epoch
         self.high_watermark = log.end_offset
         """Consumers see nothing at or above it."""
         self.high_position = log.position
         """The high watermark's position in the open log, if it is in that log."""
-        self.unloaded: TrustedPoint | None = None
+        self.unloaded: RecoveryPoint | None = None
         """The open segment's state from a clean shutdown, until its first use loads the rest."""
-        self.unreadable: UnreadableStretches | None = None
+        self.unreadable: UnreadableRanges | None = None
         """The offsets that consumers skip."""
         self.read_ends = ReadEnds()
         self._watchers: dict[Callable[[Any], None], None] = {}
@@ -120,26 +120,22 @@ class PartitionLog(ABC):
             held = f"{self.log_start_offset} to {self.log.end_offset}"
             raise OffsetOutOfRange(f"{self} has no offset {offset}: it has {held}")
         try:
-            if offset < self.log.facts.first_offset:
+            if offset < self.log.segment.first_offset:
                 try:
-                    return read_sealed(
-                        self.shared.files, self.chain, self._read_elsewhere, offset, max_bytes, minimum_one
-                    )
+                    return read_sealed(self.shared.files, self.chain, self._read_remote, offset, max_bytes, minimum_one)
                 except OffsetInGap:
-                    offset = self.log.facts.first_offset
+                    offset = self.log.segment.first_offset
                     if offset == self.high_watermark:  # an empty batch takes readers across the gap, to the end
                         return encode_batch([], base_offset=offset - 1, leader_epoch=self.leader_epoch)
             return self._read_open(offset, max_bytes, minimum_one) if offset < self.high_watermark else None
         except OSError as error:
             raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error
 
-    def _read_elsewhere(self, facts: SealedSegment, offset: int, max_bytes: int, minimum_one: bool) -> bytes | None:
-        return self.shared.elsewhere.read(self, facts, offset, max_bytes, minimum_one)
+    def _read_remote(self, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool) -> bytes | None:
+        return self.shared.elsewhere.read(self, segment, offset, max_bytes, minimum_one)
 
-    async def _search_elsewhere(
-        self, facts: SealedSegment, timestamp: int, start_offset: int
-    ) -> tuple[int, int] | None:
-        return await self.shared.elsewhere.first_since(self, facts, timestamp, start_offset)
+    async def _search_remote(self, segment: SealedSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
+        return await self.shared.elsewhere.first_since(self, segment, timestamp, start_offset)
 
     def _read_open(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
         if self.unloaded is not None:
@@ -151,21 +147,21 @@ class PartitionLog(ABC):
         except OffsetInGap:
             return None
         except KafkaStorageError:
-            self._doubt_open_log()
+            self._mark_open_log_suspect()
             raise
         if region is not None and region.position + region.size == limit:
             ends.remember(self.high_watermark, limit)
         return region
 
-    def doubt(self, offset: int) -> None:
+    def mark_suspect(self, offset: int) -> None:
         """The log is damaged at this offset: have it repaired. Other nodes check the segments that they hold."""
-        if offset >= self.log.facts.first_offset:
-            self._doubt_open_log()
+        if offset >= self.log.segment.first_offset:
+            self._mark_open_log_suspect()
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
-            self.chain.log(place).doubt()
+            self.chain.log(place).mark_suspect()
 
     @abstractmethod
-    def _doubt_open_log(self) -> None:
+    def _mark_open_log_suspect(self) -> None:
         """Only a sealed log can be repaired, so `Partition` asks for a rollover."""
 
     def watch(self, callback: Callable[[Any], None]) -> None:
@@ -188,14 +184,14 @@ class PartitionLog(ABC):
         self.load()
         files, searches, start_offset = self.shared.files, self.shared.searches, self.log_start_offset
         try:
-            found = await first_in_chain(files, searches, self.chain, self._search_elsewhere, timestamp, start_offset)
+            found = await first_in_chain(files, searches, self.chain, self._search_remote, timestamp, start_offset)
             log = self.log
             if found is None and log.end_offset > start_offset:
                 end = log.position
                 try:
                     found = await first_in_log(files, searches, log.file, log.indexes, end, timestamp, start_offset)
                 except (KafkaStorageError, DamagedLog):
-                    self.doubt(log.facts.first_offset)
+                    self.mark_suspect(log.segment.first_offset)
                     raise
         except (OSError, DamagedLog) as error:
             raise KafkaStorageError(f"{self} can't be searched: {error}") from error
@@ -207,7 +203,7 @@ class PartitionLog(ABC):
         Raises KafkaStorageError if a log can't be read now.
         """
         self.load()
-        sealed = [facts.max_timestamp for facts in self.chain.sealed if facts.end_offset > self.log_start_offset]
+        sealed = [segment.max_timestamp for segment in self.chain.sealed if segment.end_offset > self.log_start_offset]
         log = self.log
         is_all_seen = self.high_watermark >= log.end_offset
         latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else log.synced_max_timestamp, NO_TIMESTAMP)
@@ -232,15 +228,15 @@ class PartitionLog(ABC):
         if epoch == self.leader_epoch:
             return epoch, self.log.end_offset
         place = self.chain.at_epoch(epoch)
-        following = self.chain.sealed[place] if place < len(self.chain) else self.log.facts
+        following = self.chain.sealed[place] if place < len(self.chain) else self.log.segment
         existed = self.chain.sealed[place - 1].leader_epoch if place else epoch
         return existed, max(following.first_offset, self.log_start_offset)
 
-    async def written_ms(self, facts: SealedSegment) -> int:
+    async def written_ms(self, segment: SealedSegment) -> int:
         """When a sealed segment's file was written. Raises KafkaStorageError."""
-        if not self.chain.holds(facts):
-            return await self.shared.elsewhere.written_ms(self, facts)
-        path = self.log.folder.file(facts.id, LOG, facts.generation)
+        if not self.chain.holds(segment):
+            return await self.shared.elsewhere.written_ms(self, segment)
+        path = self.log.folder.file(segment.id, LOG, segment.generation)
         try:
             return await self.shared.searches.run(partial(self.shared.files.modified_ms, path))
         except OSError as error:
@@ -260,7 +256,7 @@ class PartitionLog(ABC):
         Without timestamps, they are as old as their file. Raises OSError.
         """
         log = self.log
-        if log.end_offset == log.facts.first_offset:
+        if log.end_offset == log.segment.first_offset:
             return False
         newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else self.open_written_ms()
         return newest_ms is not None and newest_ms < timestamp
@@ -279,26 +275,26 @@ class PartitionLog(ABC):
             self.shared.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
         return dropped
 
-    def compacted(self, segment_id: int, facts: SealedSegment | None) -> None:
+    def compacted(self, segment_id: int, segment: SealedSegment | None) -> None:
         """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
         place = place_of(self.chain.sealed, segment_id)
         if place is None:
             return
         old = self.chain.sealed[place]
-        if facts is None:
+        if segment is None:
             self.chain.remove(place)
             work = partial(_remove_segments, self.shared.files, self.log, [old])
         else:
-            self.chain.replace(place, facts)
+            self.chain.replace(place, segment)
             work = partial(self.log.folder.remove_log, old.id, old.generation)
         what = f"removing generation {old.generation} of {self}:{old.id}"
         self.shared.removals.add(what, work, self._config.file_delete_delay_ms)
 
-    def moved(self, facts: SealedSegment) -> None:
+    def moved(self, segment: SealedSegment) -> None:
         """Switch reads to a sealed segment's new holders. The store removes the local files."""
-        place = place_of(self.chain.sealed, facts.id)
+        place = place_of(self.chain.sealed, segment.id)
         if place is not None:
-            self.chain.replace(place, facts)
+            self.chain.replace(place, segment)
 
     def load(self) -> None:
         """Load what a clean stop left of the open segment. Raises KafkaStorageError."""
@@ -309,7 +305,7 @@ class PartitionLog(ABC):
                 raise KafkaStorageError(f"the files of {self} can't be read: {error}") from error
             self.unloaded = None
 
-    def _load(self, point: TrustedPoint) -> None:
+    def _load(self, point: RecoveryPoint) -> None:
         shared, log = self.shared, self.log
         recovery = LogRecovery(shared.files, log, self.producers, self.chain.sealed, shared.clock.now_ms())
         recovery.trust(point)
@@ -321,4 +317,4 @@ def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegmen
     """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
     if log.unwritten_producers is not None:  # it can't be rebuilt without them
         save_producers(files, log, log.unwritten_producers)
-    log.folder.remove_segments((facts.id, facts.generation) for facts in segments)
+    log.folder.remove_segments((segment.id, segment.generation) for segment in segments)

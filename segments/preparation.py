@@ -21,8 +21,8 @@ from walrusmq.protocol.records.header import (
 from walrusmq.protocol.records.record_bytes import pack, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
 from walrusmq.runtime.background import Pace
-from walrusmq.segments.facts import NO_TIMESTAMP
 from walrusmq.segments.log_config import LogConfig, TimestampType
+from walrusmq.segments.segment import NO_TIMESTAMP
 
 MAX_REPORTED_FAULTS = 100
 """How many refused records a response lists. It also gives the total."""
@@ -59,8 +59,8 @@ def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
     """Whether an append would refuse the timestamps in the header. Preparing the batch finds the records at fault."""
     if len(batch) < HEADER_BYTES:
         return False
-    header, (least, most) = parse_header(batch), _times(config, now_ms)
-    return header.max_timestamp > most or (header.base_timestamp < least and header.base_timestamp != NO_TIMESTAMP)
+    header, (minimum, maximum) = parse_header(batch), _times(config, now_ms)
+    return header.max_timestamp > maximum or (header.base_timestamp < minimum and header.base_timestamp != NO_TIMESTAMP)
 
 
 def time_to_check(batch: memoryview, config: LogConfig, now_ms: int, clients_now_ms: Callable[[], int] | None) -> int:
@@ -105,7 +105,7 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
     except CorruptMessage as error:
         raise InvalidRecord(str(error)) from None
     needs_keys = config.needs_keys
-    least, most = _times(config, now_ms)
+    minimum, maximum = _times(config, now_ms)
     faults: dict[int, str] = {}
     late = without_key = 0
     latest = NO_TIMESTAMP
@@ -115,9 +115,9 @@ def _validate_records(batch: memoryview, config: LogConfig, now_ms: int) -> tupl
         if timestamp > latest:
             latest = timestamp
         fault = None
-        if not least <= timestamp <= most and timestamp != NO_TIMESTAMP:
+        if not minimum <= timestamp <= maximum and timestamp != NO_TIMESTAMP:
             late += 1
-            fault = f"timestamp {timestamp}, where {least} to {most} are allowed"
+            fault = f"timestamp {timestamp}, where {minimum} to {maximum} are allowed"
         if needs_keys and key_bytes < 0:
             without_key += 1
             fault = NO_KEY

@@ -9,26 +9,26 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.log_walk import batch_size, find_batch, last_boundary
 from walrusmq.segments.log.sealed_log import IndexBeingRebuilt, SealedLog
+from walrusmq.segments.segment import SealedSegment
 
-MAX_STRETCHES = 1000
+MAX_RANGES = 1000
 """Unreadable stretches that are remembered for a partition; the others are found again when a consumer stops there."""
 MAX_READ_ENDS = 32
 """How many readers' positions are cached per log, so that readers at the end needn't scan at all."""
 
 
 NOTHING_HERE = b""
-"""Returned by `ReadElsewhere` if the segment has nothing at or after the offset."""
+"""Returned by `ReadRemote` if the segment has nothing at or after the offset."""
 
-ReadElsewhere = Callable[[SealedSegment, int, int, bool], bytes | None]
+ReadRemote = Callable[[SealedSegment, int, int, bool], bytes | None]
 """Reads whole batches from a segment that other nodes hold, starting at an offset (see `shared.Elsewhere`)."""
 
 
-class UnreadableStretches:
+class UnreadableRanges:
     """Offsets of a partition that no client can read (see `unreadable`): consumers skip them."""
 
     __slots__ = ("_ends", "_starts")
@@ -41,7 +41,7 @@ class UnreadableStretches:
         place = bisect_right(self._starts, start)
         self._starts.insert(place, start)
         self._ends.insert(place, end)
-        if len(self._starts) > MAX_STRETCHES:
+        if len(self._starts) > MAX_RANGES:
             del self._starts[0], self._ends[0]
 
     def past(self, offset: int) -> int:
@@ -126,18 +126,18 @@ def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimu
     Raises IndexBeingRebuilt, OffsetInGap, KafkaStorageError, OSError.
     """
     index = log.indexes().offsets
-    offset = max(offset, log.facts.first_offset)
+    offset = max(offset, log.segment.first_offset)
     if offset >= log.end_offset:
         raise OffsetInGap
     try:
         return cut_region(files, log.file, index, offset, None, log.size_bytes, max_bytes, minimum_one)
     except KafkaStorageError:
-        log.doubt()
+        log.mark_suspect()
         raise
 
 
 def read_sealed(
-    files: Files, chain: Chain, read_elsewhere: ReadElsewhere, offset: int, max_bytes: int, minimum_one: bool
+    files: Files, chain: Chain, read_remote: ReadRemote, offset: int, max_bytes: int, minimum_one: bool
 ) -> FileRegion | bytes | None:
     """Read from the sealed segment that holds `offset`, or from the next one if that offset is in a gap.
 
@@ -145,9 +145,9 @@ def read_sealed(
     nothing is left before the open segment, KafkaStorageError, OSError.
     """
     for place in range(max(chain.at_offset(offset), 0), len(chain)):
-        facts = chain.sealed[place]
-        if not chain.holds(facts):
-            read = read_elsewhere(facts, max(offset, facts.first_offset), max_bytes, minimum_one)
+        segment = chain.sealed[place]
+        if not chain.holds(segment):
+            read = read_remote(segment, max(offset, segment.first_offset), max_bytes, minimum_one)
             if read == NOTHING_HERE:
                 continue
             return read

@@ -15,7 +15,6 @@ from typing import TypeVar
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import Files
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG
@@ -25,6 +24,7 @@ from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import Durability
 from walrusmq.segments.lookups import batch_with_max_timestamp
 from walrusmq.segments.partition import Partition
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 T = TypeVar("T")
 
@@ -103,7 +103,7 @@ def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[Seal
 
     If the log can't be read, the lost batches are removed from the state that is in memory.
     """
-    fresh, before = OpenLog(log.facts, log.folder, log.file, files), producers.snapshot(now_ms)
+    fresh, before = OpenLog(log.segment, log.folder, log.file, files), producers.snapshot(now_ms)
     try:
         LogRecovery(files, fresh, producers, sealed, now_ms).scan(limit=log.position)
         log.indexes, log.index_files = fresh.indexes, fresh.index_files
@@ -131,24 +131,24 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
 
     If that fails, False is returned along with the facts.
     """
-    facts = log.facts
+    segment = log.segment
     sealed = SealedSegment(
-        id=facts.id,
-        leader=facts.leader,
-        leader_epoch=facts.leader_epoch,
-        first_offset=facts.first_offset,
+        id=segment.id,
+        leader=segment.leader,
+        leader_epoch=segment.leader_epoch,
+        first_offset=segment.first_offset,
         end_offset=log.end_offset,
         size_bytes=log.position,
         max_timestamp=log.indexes.max_timestamp,
         max_timestamp_offset=max_timestamp_offset(files, log),
-        members=facts.members,
+        members=segment.members,
     )
     try:
         if blocks is not None:
             log.index_files.write(blocks)
         if files.exists(log.folder.path):
-            write_producers(files, log.folder, facts.id + 1, log.end_offset, producers)
-            files.close(files.open(log.folder.file(facts.id + 1, LOG), create=True))
+            write_producers(files, log.folder, segment.id + 1, log.end_offset, producers)
+            files.close(files.open(log.folder.file(segment.id + 1, LOG), create=True))
             files.sync_folder(log.folder.path)
     except OSError as error:
         logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)
@@ -168,4 +168,4 @@ def max_timestamp_offset(files: Files, log: OpenLog) -> int:
             files.close(fd)
     except (KafkaStorageError, DamagedLog, OSError) as error:
         logger.error("%s can't be read: %s", log.file.path, error)
-        return log.facts.first_offset
+        return log.segment.first_offset

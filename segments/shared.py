@@ -13,7 +13,6 @@ from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.commit import CommitThread, StoreCounters
-from walrusmq.segments.facts import OpenSegment, SealedSegment
 from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile
@@ -21,6 +20,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.sealed_log import IndexCache, SealedLog
 from walrusmq.segments.removals import Removals
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""
@@ -34,11 +34,11 @@ class SlowWriting(Protocol):
     async def settle(self, partition: Any) -> None: ...
 
 
-class Elsewhere(Protocol):
+class RemoteReader(Protocol):
     """Reads sealed segments that other nodes hold."""
 
     def read(
-        self, partition: Any, facts: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+        self, partition: Any, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> bytes | None:
         """Whole batches from the one that holds `offset`, or `reading.NOTHING_HERE`.
 
@@ -47,18 +47,18 @@ class Elsewhere(Protocol):
         """
 
     async def first_since(
-        self, partition: Any, facts: SealedSegment, timestamp: int, start_offset: int
+        self, partition: Any, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
         """(timestamp, offset) of the first record of that time (ms) or later, from `start_offset` on.
 
         Raises KafkaStorageError.
         """
 
-    async def written_ms(self, partition: Any, facts: SealedSegment) -> int:
+    async def written_ms(self, partition: Any, segment: SealedSegment) -> int:
         """When the segment's file was written. Raises KafkaStorageError."""
 
 
-class Shared:
+class StoreResources:
     """The shared resources of a store. Used on the event loop's thread."""
 
     def __init__(
@@ -79,7 +79,7 @@ class Shared:
         self.index_cache = IndexCache()
         self.slow_writes: SlowWriting
         """Set by the store."""
-        self.elsewhere: Elsewhere
+        self.elsewhere: RemoteReader
         """Set when the node has peers."""
         self.looks_for_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
@@ -89,10 +89,12 @@ class Shared:
         """The log of an open segment, empty; no file is touched."""
         return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG)), self.files)
 
-    def make_sealed_log(self, folder: PartitionFolder, facts: SealedSegment, *, is_suspect: bool = False) -> SealedLog:
+    def make_sealed_log(
+        self, folder: PartitionFolder, segment: SealedSegment, *, is_suspect: bool = False
+    ) -> SealedLog:
         """The log of a sealed segment; no file is touched."""
-        file = LogFile(self.handles, folder.file(facts.id, LOG, facts.generation))
-        return SealedLog(facts, file, folder, self.files, self.index_cache, self.background, is_suspect=is_suspect)
+        file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
+        return SealedLog(segment, file, folder, self.files, self.index_cache, self.background, is_suspect=is_suspect)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. The commit thread has ended."""

@@ -1,8 +1,8 @@
 """Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
 
 After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. The event
-loop still does the steps before and after the write (see `Partition.place`). A partition has one write under way at a
-time.
+loop still does the steps before and after the write (see `Partition.validate`). A partition has one write under way at
+a time.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.whole_files import write_exactly
-from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, Placed
+from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, ValidatedBatch
 
 if TYPE_CHECKING:
     from walrusmq.runtime.files import Files
@@ -39,7 +39,7 @@ class _Write:
 
     partition: Partition
     batch: memoryview
-    placed: Placed
+    placed: ValidatedBatch
     handle: OpenFile
     position: int
     now_ms: int
@@ -100,15 +100,15 @@ class SlowWrites:
         is_checked: bool,
     ) -> Appended | None:
         """Like `Partition.append` if the batch is refused or needs no write. Otherwise `done` gets the outcome."""
-        placed = partition.place(batch, now_ms, is_checked)
-        if type(placed) is Appended:
-            return placed
+        validated = partition.validate(batch, now_ms, is_checked)
+        if type(validated) is Appended:
+            return validated
         try:
             handle = partition.log.open_for_write()
         except OSError as error:
-            raise partition.write_failed(placed, error, now_ms) from error
+            raise partition.write_failed(validated, error, now_ms) from error
         handle.pin()
-        write = _Write(partition, batch, placed, handle, partition.log.position, now_ms, sender)
+        write = _Write(partition, batch, validated, handle, partition.log.position, now_ms, sender)
         writing = self._background.run(partial(write.run, self._files))
         writing.add_done_callback(partial(self._written, write, done))
         self._in_flight[partition] = writing

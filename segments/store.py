@@ -14,10 +14,9 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
-from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, is_taken_over
 from walrusmq.segments.folder_use import TOPICS_FOLDER, note_use
-from walrusmq.segments.held_segments import HeldSegment, HeldSegments, Stretch
-from walrusmq.segments.log.checkpoint import Points, TrustedPoint, leave_marker, take_marker
+from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
+from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
@@ -34,7 +33,8 @@ from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition import Partition
-from walrusmq.segments.shared import Shared
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment, is_taken_over
+from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.slow_writes import SlowWrites
 from walrusmq.segments.stamps import STAMP_FILES
 from walrusmq.segments.unrecorded import FoundSegments
@@ -64,13 +64,13 @@ class SegmentStore:
     ) -> None:
         self.folder = folder
         slicer = slicer or TimeSlicer(clock.monotonic)
-        self.shared = shared = Shared(files, clock, max_open_files, fsync_interval_ms, slicer)
+        self.shared = shared = StoreResources(files, clock, max_open_files, fsync_interval_ms, slicer)
         self.files, self.counters, self.background = files, shared.counters, shared.background
         self._partitions: dict[PartitionKey, Partition] = {}
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
         shared.slow_writes = self.slow_writes
         self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
-        self.held = HeldSegments(files, shared.searches)
+        self.held = LocalSegments(files, shared.searches)
         self.node_id: int | None = None
         """The node that owns these files. None if no other node holds any."""
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
@@ -228,7 +228,7 @@ class SegmentStore:
         await self.background.run(write)
         self._found.add(folder_name(topic_id, index))
         # so that opening the partition needs no recovery, which would make the event loop wait for the disk
-        self._clean_points[topic_id, index] = TrustedPoint(
+        self._clean_points[topic_id, index] = RecoveryPoint(
             segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers
         )
 
@@ -239,48 +239,48 @@ class SegmentStore:
         """
         partition = self._partitions.pop((topic_id, index))
         partition.leave(NotLeaderOrFollower)
-        folder, last_id = partition.log.folder, partition.log.facts.id
+        folder, last_id = partition.log.folder, partition.log.segment.id
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
             self.background.start(f"tidying up {folder.path}", partial(folder.remove_empty, [last_id, last_id + 1]))
 
-    async def read_held(self, held: HeldSegment, offset: int, max_bytes: int) -> Stretch:
-        """Read a sealed segment for the node that leads its partition. Raises as `HeldSegments.read`."""
+    async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
+        """Read a sealed segment for the node that leads its partition. Raises as `LocalSegments.read`."""
         return await self.held.read(held.key, partial(self._make_held_log, held), offset, max_bytes)
 
-    async def search_held(self, held: HeldSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
+    async def search_held(self, held: LocalSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
         """Look for a time in a sealed segment for the node that leads its partition. Raises as `search_sealed`."""
         return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
-    async def written_ms(self, held: HeldSegment) -> int:
+    async def written_ms(self, held: LocalSegment) -> int:
         """When a sealed segment's file was written. Raises OSError."""
-        path = self._folder(held).file(held.facts.id, LOG, held.facts.generation)
+        path = self._folder(held).file(held.segment.id, LOG, held.segment.generation)
         return await self.shared.searches.run(partial(self.files.modified_ms, path))
 
-    async def read_copied(self, held: HeldSegment, suffix: str, position: int) -> bytes:
+    async def read_copied(self, held: LocalSegment, suffix: str, position: int) -> bytes:
         """The next part of one of the segment's files, for another node; empty at its end. Raises OSError."""
-        facts = held.facts
-        path = copied_path(self._folder(held), facts.id, facts.generation, suffix)
-        end = facts.size_bytes if suffix == LOG else None
+        segment = held.segment
+        path = copied_path(self._folder(held), segment.id, segment.generation, suffix)
+        end = segment.size_bytes if suffix == LOG else None
         return await self.shared.searches.run(partial(read_part, self.files, path, position, end))
 
-    async def write_copied(self, held: HeldSegment, suffix: str, position: int, data: bytes) -> None:
+    async def write_copied(self, held: LocalSegment, suffix: str, position: int, data: bytes) -> None:
         """Put a part of one of the segment's files on disk. The log comes first. Raises OSError."""
-        folder, facts = self._folder(held), held.facts
+        folder, segment = self._folder(held), held.segment
 
         def write() -> None:
             if suffix == LOG and not position:
-                begin_copy(self.files, folder, facts.id, facts.generation)
-            write_part(self.files, copied_path(folder, facts.id, facts.generation, suffix), position, data)
+                begin_copy(self.files, folder, segment.id, segment.generation)
+            write_part(self.files, copied_path(folder, segment.id, segment.generation, suffix), position, data)
 
         await self.background.run(write)
         self._found.add(folder_name(held.topic_id, held.index))
 
-    async def finish_copied(self, held: HeldSegment, written_ms: int = NO_TIMESTAMP) -> None:
+    async def finish_copied(self, held: LocalSegment, written_ms: int = NO_TIMESTAMP) -> None:
         """Finish a complete copy. It takes effect once the cluster image records it. Raises OSError."""
-        self._received.add((held.topic_id, held.index, held.facts.id))
+        self._received.add((held.topic_id, held.index, held.segment.id))
         await self.background.run(
-            partial(finish_copy, self.files, self._folder(held), held.facts.id, held.facts.generation, written_ms)
+            partial(finish_copy, self.files, self._folder(held), held.segment.id, held.segment.generation, written_ms)
         )
 
     def drop_others(self, topic: str, topic_id: bytes, index: int, first_id: int, moved: Container[int]) -> None:
@@ -306,13 +306,13 @@ class SegmentStore:
 
         self.background.start(f"removing old segments from {folder.path}", remove)
 
-    def drop_held(self, held: HeldSegment) -> None:
+    def drop_held(self, held: LocalSegment) -> None:
         """A sealed segment of another node's partition is no longer part of it: its files go in the background."""
         self.held.forget(held.key)
-        self._received.discard((held.topic_id, held.index, held.facts.id))
+        self._received.discard((held.topic_id, held.index, held.segment.id))
         folder = self._folder(held)
-        work = partial(folder.remove_segments, [(held.facts.id, held.facts.generation)])
-        self.background.start(f"removing {folder.path}, segment {held.facts.id}", work)
+        work = partial(folder.remove_segments, [(held.segment.id, held.segment.generation)])
+        self.background.start(f"removing {folder.path}, segment {held.segment.id}", work)
 
     def remove(self, topic_id: bytes, index: int) -> None:
         """The topic was deleted: the partition is gone at once, its files go in the background."""
@@ -371,11 +371,11 @@ class SegmentStore:
         if perf_counter() < self._removes_until_s:
             self.files.remove_tree(path)
 
-    def _folder(self, held: HeldSegment) -> PartitionFolder:
+    def _folder(self, held: LocalSegment) -> PartitionFolder:
         return PartitionFolder(self.files, self._topics_folder, held.topic, held.topic_id, held.index)
 
-    def _make_held_log(self, held: HeldSegment) -> SealedLog:
-        return self.shared.make_sealed_log(self._folder(held), held.facts)
+    def _make_held_log(self, held: LocalSegment) -> SealedLog:
+        return self.shared.make_sealed_log(self._folder(held), held.segment)
 
     def _forget_compactions(self) -> None:
         """Make compaction start over in every log. Raises OSError.
@@ -409,13 +409,13 @@ class SegmentStore:
             "the metadata knows topic %s again: its folder %s is back from where it was set aside", topic, name
         )
 
-    def _is_missing(self, log: OpenLog, point: TrustedPoint) -> bool:
+    def _is_missing(self, log: OpenLog, point: RecoveryPoint) -> bool:
         """Whether a log has disappeared since the last clean shutdown.
 
         Its end offset is kept, so consumers' offsets stay valid, and nothing overwrites data that may be restored.
         Operations that need the file fail with an error that names it.
         """
-        if not (point.is_about(log.facts) and point.position and self.files.size_of(log.file.path) is None):
+        if not (point.is_about(log.segment) and point.position and self.files.size_of(log.file.path) is None):
             return False
         logger.error(
             "%s (%s) is gone, along with its entries from offset %d to %d: put it back and start again, or delete the"
@@ -433,7 +433,7 @@ class SegmentStore:
         now_ms = self.shared.clock.now_ms()
         scan = LogRecovery(self.files, log, producers, sealed, now_ms, has_lost_power=self._has_lost_power)
         scan.scan()
-        log.folder.remove_leftovers(sealed, log.facts.id, self.holds)
+        log.folder.remove_leftovers(sealed, log.segment.id, self.holds)
         recovery = scan.recovery
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
@@ -449,7 +449,7 @@ class SegmentStore:
         return recovery
 
 
-def _final_point(partition: Partition) -> TrustedPoint | None:
+def _final_point(partition: Partition) -> RecoveryPoint | None:
     """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
     if partition.unloaded is not None:
         return partition.unloaded

@@ -37,7 +37,7 @@ class Thresholds:
 
     def __init__(self, config: LogConfig, log: OpenLog) -> None:
         self._config = config
-        self._first_offset = log.facts.first_offset
+        self._first_offset = log.segment.first_offset
         self._full_position = 2 * config.segment_bytes
         self.offset = self._first_offset + min(2 * config.max_segment_entries, MAX_ENTRIES)
         self.ms = AT_ONCE

@@ -20,7 +20,7 @@ from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.partition import Partition
-from walrusmq.segments.reading import UnreadableStretches
+from walrusmq.segments.reading import UnreadableRanges
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -76,13 +76,13 @@ def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking
     if not looking.cancelled() and isinstance(damage := looking.exception(), DamagedLog):
         logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
         if not partition.is_gone:
-            partition.doubt(offset)
+            partition.mark_suspect(offset)
         return
     if looking.cancelled() or looking.exception() is not None:
         logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, looking)
         return
     found = looking.result()
-    known = partition.unreadable = partition.unreadable or UnreadableStretches()
+    known = partition.unreadable = partition.unreadable or UnreadableRanges()
     if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
         known.add(found.start, found.end)
         logger.error(

@@ -14,13 +14,13 @@ from dataclasses import replace
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
 from walrusmq.runtime.files import Files
-from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment, SealedSegment, place_of
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.sealing import finish, max_timestamp_offset
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -47,7 +47,7 @@ class FoundSegments:
 
     def look(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
         """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
-        recorded = {(opened.id, 0), *((facts.id, facts.generation) for facts in sealed)}
+        recorded = {(opened.id, 0), *((segment.id, segment.generation) for segment in sealed)}
         for log in sorted(self._folder.logs() if self._folder.is_made else ()):
             header = None if log in recorded else self._first_batch(*log)
             if log in recorded or header is not None:
@@ -56,11 +56,11 @@ class FoundSegments:
                     self._later.append((log[0], header))
                 generations.append(log[1])
         return [
-            facts
-            for facts in sealed
-            if facts.size_bytes
-            and self._holds(facts)
-            and facts.generation not in self._generations.get(facts.id, [facts.generation])
+            segment
+            for segment in sealed
+            if segment.size_bytes
+            and self._holds(segment)
+            and segment.generation not in self._generations.get(segment.id, [segment.generation])
         ]
 
     def has_log(self, segment_id: int) -> bool:

@@ -184,7 +184,7 @@ class Admission:
         assert leadership is not None, "only the leader changes the members"
         quiet_s = {each.node_id: now_s - leadership.heard_s(each.node_id) for each in members.members}
         quiet_s[self._me.node_id] = 0.0
-        silent = {node_id for node_id, for_s in quiet_s.items() if for_s > core.config.election_most_s}
+        silent = {node_id for node_id, for_s in quiet_s.items() if for_s > core.config.election_max_s}
         able = {
             learner
             for learner in members.learners - silent

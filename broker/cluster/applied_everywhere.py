@@ -16,7 +16,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 from walrusmq.runtime.tasks import Tasks
 
-PATIENCE_MS = 500
+TIMEOUT_MS = 500
 """How long a client waits for a lagging node, which may be slow, or down but not yet declared dead."""
 MAX_WAITING = 1024
 """The limit on waiting requests from other nodes. Each node has one in flight."""
@@ -40,10 +40,10 @@ class AppliedHere:
 
     async def answer(self, request: AwaitAppliedRequest) -> AwaitAppliedResponse:
         """Wait for the entry or the request's timeout, then report this node's applied index."""
-        await self.reached(request.index, min(max(request.timeout_ms, 0), PATIENCE_MS))
+        await self.reached(request.index, min(max(request.timeout_ms, 0), TIMEOUT_MS))
         return AwaitAppliedResponse(applied_index=self._applied_index)
 
-    async def reached(self, index: int, timeout_ms: int = PATIENCE_MS) -> None:
+    async def reached(self, index: int, timeout_ms: int = TIMEOUT_MS) -> None:
         """Return once this node has applied that entry, or after the timeout."""
         if index > self._applied_index and len(self._waiting) < MAX_WAITING:
             reached: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -68,13 +68,13 @@ class AppliedElsewhere:
         """Return once each of the nodes has applied that entry, can't be reached, or has timed out."""
         waits = [self._wait(node_id, index) for node_id in nodes if self._known.get(node_id, -1) < index]
         if waits:
-            await asyncio.wait(waits, timeout=PATIENCE_MS / 1000)
+            await asyncio.wait(waits, timeout=TIMEOUT_MS / 1000)
 
     def _wait(self, node_id: int, index: int) -> asyncio.Future[None]:
         wait: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        wanted = self._wanted.get(node_id)
-        if wanted is not None:
-            wanted.append((index, wait))
+        requested = self._wanted.get(node_id)
+        if requested is not None:
+            requested.append((index, wait))
         else:
             self._wanted[node_id] = [(index, wait)]
             self._tasks.run(self._ask_on(node_id), f"waiting for node {node_id} to catch up")
@@ -82,23 +82,23 @@ class AppliedElsewhere:
 
     async def _ask_on(self, node_id: int) -> None:
         """Poll until nobody is waiting, or the node stops making progress."""
-        wanted = self._wanted[node_id]
+        requested = self._wanted[node_id]
         try:
-            while wanted:
-                index = max(index for index, _ in wanted)
-                request = AwaitAppliedRequest(index=index, timeout_ms=PATIENCE_MS)
-                answer: AwaitAppliedResponse = await self._send_request(node_id, request, CALL_TIMEOUT_MS)
-                self._known[node_id] = answer.applied_index
-                for each in [each for each in wanted if each[0] <= answer.applied_index]:
-                    wanted.remove(each)
+            while requested:
+                index = max(index for index, _ in requested)
+                request = AwaitAppliedRequest(index=index, timeout_ms=TIMEOUT_MS)
+                response: AwaitAppliedResponse = await self._send_request(node_id, request, CALL_TIMEOUT_MS)
+                self._known[node_id] = response.applied_index
+                for each in [each for each in requested if each[0] <= response.applied_index]:
+                    requested.remove(each)
                     _end(each[1])
-                if answer.applied_index < index:
+                if response.applied_index < index:
                     return
         except TransportError:
             self.forget(node_id)
         finally:
             del self._wanted[node_id]
-            for _, wait in wanted:
+            for _, wait in requested:
                 _end(wait)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.registration import Registration
-from walrusmq.broker.data_folder import Identity, MembersUnknown, OwnCluster
+from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
@@ -66,7 +66,7 @@ class Cluster:
             host, port = self._socket.getsockname()[:2]
             self.internal_address = host, port
 
-    async def join(self) -> Identity:
+    async def join(self) -> NodeIdentity:
         """Join the cluster in the ``join`` setting. The data folder is empty.
 
         Waits until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
@@ -74,7 +74,7 @@ class Cluster:
         assert self._parts.settings.join is not None, "a folder without an identity must join a cluster"
         multi_node = await self._ensure_multi_node()
         joined = await multi_node.peers.join(self._parts.settings.node_id, self._parts.settings.join)
-        return Identity(joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs)
+        return NodeIdentity(joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs)
 
     async def find_members(self) -> None:
         """Connect to the members in the open metadata log, or ask for them if it lists none yet.
@@ -135,13 +135,13 @@ class Cluster:
                 f"internal.listen {listen} can be reached from outside: set cluster.secret, the same on all nodes"
             )
         with naming_setting("internal.listen", listen):
-            door = bound_socket(*listen)
+            listening_socket = bound_socket(*listen)
         try:
-            door.listen(BACKLOG)
+            listening_socket.listen(BACKLOG)
         except BaseException:
-            door.close()
+            listening_socket.close()
             raise
-        return door
+        return listening_socket
 
     def _close_socket(self) -> None:
         if self._socket is not None:
@@ -172,11 +172,11 @@ class Cluster:
         multi_node = MultiNode(self._parts, self.callbacks, self.registration, self.counters)
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
-        door, self._socket = self._socket, None
-        if door is not None:
-            asyncio.get_running_loop().remove_reader(door.fileno())
+        listening_socket, self._socket = self._socket, None
+        if listening_socket is not None:
+            asyncio.get_running_loop().remove_reader(listening_socket.fileno())
         self._multi_node = multi_node
-        self.internal_address = await multi_node.listen(door)
+        self.internal_address = await multi_node.listen(listening_socket)
         if self._has_log:
             multi_node.start()
         return multi_node
@@ -208,11 +208,11 @@ class Cluster:
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
-        return await (await self._ensure_multi_node()).facts.describe_nodes(address_of)
+        return await (await self._ensure_multi_node()).segment.describe_nodes(address_of)
 
     async def describe_members(self) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
-        return await (await self._ensure_multi_node()).facts.describe_members()
+        return await (await self._ensure_multi_node()).segment.describe_members()
 
     async def remove_node(self, node_id: int) -> Outcome:
         """Remove a node permanently, and wait until it is gone."""

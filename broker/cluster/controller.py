@@ -88,9 +88,9 @@ class Controller:
         """Answer a node's heartbeat once a majority has confirmed that this node leads."""
         if request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
-        answer: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
-        refusal = self._watch.heard(request.node_id, request.incarnation, self._clock.monotonic(), answer)
-        return await answer if refusal is None else self._refused(refusal)
+        response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
+        refusal = self._watch.heard(request.node_id, request.incarnation, self._clock.monotonic(), response)
+        return await response if refusal is None else self._refused(refusal)
 
     def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:
         return NodeHeartbeatResponse(

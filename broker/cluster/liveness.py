@@ -118,10 +118,10 @@ class SessionWatch:
     EndSession is proposed, the node's heartbeats go unanswered, so that they can't extend the session.
     """
 
-    __slots__ = ("_elected_s", "_heard_s", "_patience_s", "_sessions", "_waiting")
+    __slots__ = ("_elected_s", "_heard_s", "_sessions", "_timeout_s", "_waiting")
 
     def __init__(self, lease_s: float, margin_s: float) -> None:
-        self._patience_s = lease_s + margin_s
+        self._timeout_s = lease_s + margin_s
         self._sessions: dict[int, _Session] = {}
         self._heard_s: dict[int, float] = {}
         self._waiting: deque[Waiting] = deque()
@@ -134,7 +134,7 @@ class SessionWatch:
 
     def registered(self, node_id: int, incarnation: int, now_s: float) -> None:
         """Track a new incarnation. It must send a heartbeat before its first session expires."""
-        self._sessions[node_id] = _Session(incarnation, now_s + self._patience_s)
+        self._sessions[node_id] = _Session(incarnation, now_s + self._timeout_s)
         if self.is_controlling:
             self._heard_s[node_id] = now_s
 
@@ -151,13 +151,13 @@ class SessionWatch:
 
     def restore(self, live: Iterable[tuple[int, int]], now_s: float) -> None:
         """Reset the live nodes and their incarnations, after a snapshot has replaced the image."""
-        self._sessions = {node_id: _Session(incarnation, now_s + self._patience_s) for node_id, incarnation in live}
+        self._sessions = {node_id: _Session(incarnation, now_s + self._timeout_s) for node_id, incarnation in live}
 
     def elected(self, now_s: float) -> None:
         """Become the controller. Call this once all entries from earlier terms are applied."""
         self._elected_s = now_s
         for session in self._sessions.values():
-            session.dies_s = now_s + self._patience_s
+            session.dies_s = now_s + self._timeout_s
             session.is_ending = False
 
     def deposed(self) -> list[Waiting]:
@@ -179,7 +179,7 @@ class SessionWatch:
             return Refusal.STALE_INCARNATION
         if len(self._waiting) >= MAX_WAITING:
             return Refusal.TOO_MANY
-        session.dies_s = now_s + self._patience_s
+        session.dies_s = now_s + self._timeout_s
         self._heard_s[node_id] = now_s
         self._waiting.append(Waiting(node_id, incarnation, now_s, answer_to))
         return None

@@ -77,7 +77,7 @@ class Joining:
 
     async def join(self) -> Joined:
         """Join, however long that takes. Raises JoinRefused."""
-        told: dict[Address, str] = {}
+        reported: dict[Address, str] = {}
         wait_s = RETRY_S
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -89,9 +89,9 @@ class Joining:
                     raise JoinRefused(f"{seed}: {error}") from error
                 if joined is not None:
                     return joined
-                if problem != told.get(seed) and loop.time() - began_s >= WARN_AFTER_S:
+                if problem != reported.get(seed) and loop.time() - began_s >= WARN_AFTER_S:
                     logger.warning("can't join the cluster yet, retrying (setting join): %s", problem)
-                    told[seed] = problem
+                    reported[seed] = problem
             await asyncio.sleep(wait_s)
             wait_s = min(2 * wait_s, MAX_RETRY_S)
 

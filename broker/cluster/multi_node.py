@@ -23,7 +23,7 @@ from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
-from walrusmq.consensus.transport.errors import AnswerTimedOut
+from walrusmq.consensus.transport.errors import ResponseTimedOut
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, Purpose
@@ -67,15 +67,15 @@ class MultiNode:
             parts, self.peers.transport, request=self.peers.own_request, admit=self.admission.admit,
             introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
-        self.facts = NodeStatus(
+        self.segment = NodeStatus(
             parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago
         )
         self._heartbeats = Heartbeats(parts, registration, self.request, callbacks.live_until)
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
-                DescribeMembersRequest: self.facts.answer_members,
-                DescribeNodeRequest: self.facts.answer_node,
+                DescribeMembersRequest: self.segment.answer_members,
+                DescribeNodeRequest: self.segment.answer_node,
                 ForwardProposeRequest: self._take,
                 JoinClusterRequest: self._admit,
                 NodeHeartbeatRequest: self.controller.heartbeat,
@@ -88,8 +88,8 @@ class MultiNode:
 
         Raises OSError, SecretNeeded.
         """
-        self.facts.internal_address = await self.peers.listen(listening)
-        return self.facts.internal_address
+        self.segment.internal_address = await self.peers.listen(listening)
+        return self.segment.internal_address
 
     def start(self) -> None:
         """Start following the open metadata log, and connect to its members."""
@@ -155,7 +155,7 @@ class MultiNode:
             async with asyncio.timeout(timeout_ms / 1000):
                 return await self.handlers.handle(request, me)
         except TimeoutError:
-            raise AnswerTimedOut(f"this node didn't answer itself in {timeout_ms:.0f} ms") from None
+            raise ResponseTimedOut(f"this node didn't answer itself in {timeout_ms:.0f} ms") from None
 
     async def have_applied(self) -> None:
         """Wait until the other live nodes have caught up with this one. Nodes that lag too far are skipped."""

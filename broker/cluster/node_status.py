@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.internal.describe_node import DescribeNodeReques
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.tasks import SharedWork
 
-PATIENCE_MS = 1_000
+TIMEOUT_MS = 1_000
 """A node that takes longer to respond is listed without its own report."""
 UNKNOWN = -1
 
@@ -81,9 +81,9 @@ class NodeStatus:
 
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
         """Report this node's own status."""
-        return await self._shared_work.outcome(DescribeNodeRequest, self._own_facts)
+        return await self._shared_work.outcome(DescribeNodeRequest, self._own_details)
 
-    async def _own_facts(self) -> DescribeNodeResponse:
+    async def _own_details(self) -> DescribeNodeResponse:
         entries, size_bytes = await self._holdings()
         return DescribeNodeResponse(
             version=walrusmq.__version__,
@@ -128,55 +128,55 @@ class NodeStatus:
             return own
 
         async def ask() -> DescribeMembersResponse:
-            told: DescribeMembersResponse = await self._send_request(
-                own.controller_id, DescribeMembersRequest(), PATIENCE_MS
+            reported: DescribeMembersResponse = await self._send_request(
+                own.controller_id, DescribeMembersRequest(), TIMEOUT_MS
             )
-            return told
+            return reported
 
         try:
-            told = await self._shared_work.outcome(DescribeMembersRequest, ask)
+            reported = await self._shared_work.outcome(DescribeMembersRequest, ask)
         except TransportError:
             return own
-        return own if told.error_code else told
+        return own if reported.error_code else reported
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
-        """All nodes of the cluster, live or not, with the reports that arrive within `PATIENCE_MS`.
+        """All nodes of the cluster, live or not, with the reports that arrive within `TIMEOUT_MS`.
 
         ``address_of`` returns a node's address for the requesting client.
         """
         log = self._proposer.log
         ids = sorted(self._image.nodes.keys() | {member.node_id for member in log.core.configuration.members})
-        answers = dict(zip(ids, await asyncio.gather(*map(self._facts_of, ids)), strict=True))
-        facts = {node_id: each for node_id, each in answers.items() if isinstance(each, DescribeNodeResponse)}
+        responses = dict(zip(ids, await asyncio.gather(*map(self._details_of, ids)), strict=True))
+        info = {node_id: each for node_id, each in responses.items() if isinstance(each, DescribeNodeResponse)}
         problems = [
             f"node {node_id} didn't report its status: {each}"
-            for node_id, each in answers.items()
+            for node_id, each in responses.items()
             if isinstance(each, str) and self._image.is_live(node_id)
         ]
         controller = log.leader
-        heard = {each.node_id: each.heard_ms_ago for each in facts[controller].heard} if controller in facts else {}
+        heard = {each.node_id: each.heard_ms_ago for each in info[controller].heard} if controller in info else {}
         if log.is_alone:
             heard = {self._me.node_id: 0}
         elif controller == NOBODY:
             problems.append("there is no controller now: showing the last known state of the nodes")
-        elif controller not in facts:
+        elif controller not in info:
             problems.append(f"the controller, node {controller}, doesn't answer: heartbeat times are unknown")
-        details = [self._details(node_id, facts.get(node_id), heard) for node_id in ids]
+        details = [self._details(node_id, info.get(node_id), heard) for node_id in ids]
         for each in details:
             each.host, each.port = address_of(each.node_id) or ("", 0)
         return Described(details, problems)
 
-    async def _facts_of(self, node_id: int) -> DescribeNodeResponse | str:
+    async def _details_of(self, node_id: int) -> DescribeNodeResponse | str:
         """A node's own report, or the reason why it is missing."""
         try:
-            response: DescribeNodeResponse = await self._send_request(node_id, DescribeNodeRequest(), PATIENCE_MS)
+            response: DescribeNodeResponse = await self._send_request(node_id, DescribeNodeRequest(), TIMEOUT_MS)
         except TransportError as error:
             return str(error)
         return response if not response.error_code else str(response.error_message)
 
-    def _details(self, node_id: int, facts: DescribeNodeResponse | None, heard: dict[int, int]) -> NodeDetails:
+    def _details(self, node_id: int, info: DescribeNodeResponse | None, heard: dict[int, int]) -> NodeDetails:
         state = self._state(node_id)
-        if state is State.LIVE and facts is None and node_id not in heard:
+        if state is State.LIVE and info is None and node_id not in heard:
             state = State.SILENT
         elif state is State.LIVE and is_draining(self._image, node_id):
             state = State.DRAINING
@@ -192,9 +192,9 @@ class NodeStatus:
         if registered is not None:
             details.version = registered.software_version
             details.segments_led = self._image.led_counts[node_id]
-        if facts is not None:
-            details.version = facts.version
-            details.entries, details.size_bytes = facts.entries, facts.size_bytes
+        if info is not None:
+            details.version = info.version
+            details.entries, details.size_bytes = info.entries, info.size_bytes
         return details
 
     def _state(self, node_id: int) -> State:

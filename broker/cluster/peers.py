@@ -23,7 +23,7 @@ from walrusmq.consensus.raft.errors import NotLeader, UnsoundMessage
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
-from walrusmq.consensus.transport.hello import Identity as TransportIdentity
+from walrusmq.consensus.transport.hello import HelloIdentity as TransportIdentity
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport

@@ -10,7 +10,7 @@ from typing import Any
 
 import walrusmq
 from walrusmq.broker.cluster.liveness import NodeSession
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     CommandListener,
     EndSession,
@@ -52,7 +52,7 @@ class Registration:
         self._clock = parts.clock
         self._image = parts.image
         self._proposer = parts.proposer
-        self._life = parts.life
+        self._lifecycle = parts.lifecycle
         self._reached_at = reached_at
         self._renewing: asyncio.Task[None] | None = None
         self._known_at: dict[str, HostPort] | None = None
@@ -63,20 +63,22 @@ class Registration:
 
         Raises RemovedFromCluster.
         """
-        told = ""
+        reported = ""
         while True:
             try:
                 addresses, asked_s = self._addresses(), self._clock.monotonic()
-                self._me.incarnation = await self._life.unless_failed(self._proposer.propose(self._command(addresses)))
+                self._me.incarnation = await self._lifecycle.unless_failed(
+                    self._proposer.propose(self._command(addresses))
+                )
             except NodeRemoved:
                 # the others may still need its vote, so wait until a controller expels it
-                await self._life.unless_failed(asyncio.get_running_loop().create_future())
+                await self._lifecycle.unless_failed(asyncio.get_running_loop().create_future())
             except (NoController, ProposalUncertain, ProposalRefused) as error:
                 if self._proposer.log.is_alone:
                     raise
-                if str(error) != told:
-                    told = str(error)
-                    logger.warning("this node isn't registered yet, retrying: %s", told)
+                if str(error) != reported:
+                    reported = str(error)
+                    logger.warning("this node isn't registered yet, retrying: %s", reported)
                 await asyncio.sleep(REGISTER_RETRY_S)
             else:
                 self._known_at = addresses
@@ -85,7 +87,7 @@ class Registration:
 
     def renew(self) -> None:
         """Register again in the background."""
-        if self._life.is_stopping or self._me.node_id in self._image.removed_nodes:
+        if self._lifecycle.is_stopping or self._me.node_id in self._image.removed_nodes:
             return
         if self._renewing is None or self._renewing.done():
             self._renewing = asyncio.get_running_loop().create_task(self.register(), name="registering again")
@@ -98,7 +100,7 @@ class Registration:
     def follow(self, index: int, command: Any, result: Any) -> None:
         """Notice when the cluster declares this node dead."""
         is_mine = isinstance(command, EndSession) and command.node_id == self._me.node_id
-        if is_mine and self.session.ended(command.incarnation) and not self._life.is_stopping:
+        if is_mine and self.session.ended(command.incarnation) and not self._lifecycle.is_stopping:
             logger.warning("the cluster declared this node dead: registering again")
             self.renew()
 
@@ -155,12 +157,12 @@ class Registration:
 
 def advertised_addresses(node: NodeImage) -> list[HostPort]:
     """A node's advertised addresses. Its network address is used only in place of a loopback address."""
-    told = [address for name, address in node.listeners.items() if name != NETWORK_ADDRESS]
+    reported = [address for name, address in node.listeners.items() if name != NETWORK_ADDRESS]
     actual = node.listeners.get(NETWORK_ADDRESS)
-    return [*told, actual] if actual and is_loopback(told[0][0]) and not is_loopback(actual[0]) else told
+    return [*reported, actual] if actual and is_loopback(reported[0][0]) and not is_loopback(actual[0]) else reported
 
 
-async def end_draining(me: Identity, image: ClusterImage, proposer: Proposer) -> None:
+async def end_draining(me: NodeIdentity, image: ClusterImage, proposer: Proposer) -> None:
     """Clear a drain from before the restart."""
     if DRAINING in image.node_configs.get(str(me.node_id), {}):
         change = NamedValue(name=DRAINING, value=None)

@@ -92,12 +92,12 @@ class Relays:
         )
         response: RelayResponse = await self._transport.request(relay, relayed, timeout_ms)
         if not response.error_code:
-            answer, _ = codec(api.response, LAST_VERSION).decode(response.body)
-            return answer
+            reply, _ = codec(api.response, LAST_VERSION).decode(response.body)
+            return reply
         # rotate the relay, since another one may reach the node
         self._relay_to[node_id] = others[(others.index(relay) + 1) % len(others)]
-        told = f"node {relay} couldn't relay a request to node {node_id}: {response.error_message}"
-        raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(told)
+        reported = f"node {relay} couldn't relay a request to node {node_id}: {response.error_message}"
+        raise (PeerUnreachable if response.error_code == ErrorCode.BROKER_NOT_AVAILABLE else OutcomeUnknown)(reported)
 
     async def answer(self, request: RelayRequest, peer: Peer) -> RelayResponse:
         """Handle a relay request, as the relay or as its destination. Raises KafkaErrors."""
@@ -126,7 +126,7 @@ class Relays:
         if api.key == RAFT_MESSAGES_KEY:
             for message in from_wire(inner, request.sender, request.to):
                 self._received(request.sender, message)
-            answer = api.response()
+            response = api.response()
         else:
-            answer = await self._serve(inner, replace(peer, node_id=request.sender))
-        return RelayResponse(body=codec(api.response, request.version).encode(answer))
+            response = await self._serve(inner, replace(peer, node_id=request.sender))
+        return RelayResponse(body=codec(api.response, request.version).encode(response))

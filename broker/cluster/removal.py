@@ -100,7 +100,7 @@ class Removal:
         self._clock = parts.clock
         self._image = parts.image
         self._proposer = parts.proposer
-        self._life = parts.life
+        self._lifecycle = parts.lifecycle
         self._send_request = send_request
         self._tasks = Tasks(logger)
         self._is_deciding = asyncio.Lock()
@@ -171,8 +171,8 @@ class Removal:
 
     def _is_known(self, node_id: int) -> bool:
         """Whether this node knows of the removal: from the log or, for its own removal, from a controller."""
-        was_told = node_id == self._me.node_id and isinstance(self._life.failure, RemovedFromCluster)
-        return was_told or node_id in self._image.removed_nodes
+        was_notified = node_id == self._me.node_id and isinstance(self._lifecycle.failure, RemovedFromCluster)
+        return was_notified or node_id in self._image.removed_nodes
 
     def _is_member(self, node_id: int) -> bool:
         """Whether the node is in the committed membership."""
@@ -276,7 +276,7 @@ class Removal:
         """This node, and the members heard from within an election timeout."""
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"
-        since_s = self._clock.monotonic() - core.config.election_most_s
+        since_s = self._clock.monotonic() - core.config.election_max_s
         heard = {each.node_id for each in core.configuration.members if core.leadership.heard_s(each.node_id) > since_s}
         return heard | {self._me.node_id}
 

@@ -7,7 +7,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from walrusmq.broker.gateway.context import GatewayContext, changed
-from walrusmq.broker.gateway.link import NoAnswer
+from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.groups.offsets import partition_for
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -36,13 +36,13 @@ def _response_class(request: Any) -> Any:
 async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
     """Forward a request about one group, whose response has one error code."""
     response = await context.ask(_coordinator(request.group_id, context), request)
-    return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoAnswer) else response
+    return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
 
 async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, context: GatewayContext) -> Any:
     """Forward OffsetCommit, which has an error code for each partition."""
     response = await context.ask(_coordinator(request.group_id, context), request)
-    if not isinstance(response, NoAnswer):
+    if not isinstance(response, NoResponse):
         return response
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE if response.was_sent else NO_COORDINATOR
     topics = []
@@ -128,7 +128,7 @@ class Split(NamedTuple):
             shares.setdefault(owner(key_of(item), context), []).append(item)
         requests = {node_id: changed(request, **{self.items: share}) for node_id, share in shares.items()}
         for node_id, response in (await context.ask_each(requests)).items():
-            if isinstance(response, NoAnswer):
+            if isinstance(response, NoResponse):
                 found = (result_class(**failure(key_of(item), response.reason)) for item in shares[node_id])
             else:
                 found = getattr(response, self.results)
@@ -152,7 +152,7 @@ async def forward_list_groups(request: Any, context: GatewayContext) -> ListGrou
     """List the groups of all live nodes. Fails if any node does, because a partial list would look complete."""
     merged = ListGroupsResponse()
     for response in (await _ask_all(request, context)).values():
-        code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoAnswer) else response.error_code
+        code = ErrorCode.COORDINATOR_NOT_AVAILABLE if isinstance(response, NoResponse) else response.error_code
         if code:
             return ListGroupsResponse(error_code=code)
         merged.groups += response.groups
@@ -164,7 +164,7 @@ async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> De
     merged = DescribeLogDirsResponse()
     for node_id, response in (await _ask_all(request, context)).items():
         offline = [DescribeLogDirsResult(error_code=ErrorCode.KAFKA_STORAGE_ERROR)]
-        for result in offline if isinstance(response, NoAnswer) else response.results:
+        for result in offline if isinstance(response, NoResponse) else response.results:
             result.log_dir = f"node-{node_id}:{result.log_dir}"
             merged.results.append(result)
     return merged

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 from walrusmq.broker.gateway.context import GatewayContext, changed
-from walrusmq.broker.gateway.link import NoAnswer
+from walrusmq.broker.gateway.link import NoResponse
 from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
 from walrusmq.broker.handlers.partition_placement import NO_EPOCH
@@ -73,7 +73,7 @@ class Scatter:
 
     def take(self, node_id: int, share: list[Entry], response: Any) -> Steps[list[Entry]]:
         """Store a node's results, and return the entries that it doesn't lead."""
-        if isinstance(response, NoAnswer):
+        if isinstance(response, NoResponse):
             self.unreachable.add(node_id)
             for key, _ in share:
                 self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -121,9 +121,9 @@ def _entries(message: Any) -> Iterable[Entry]:
 
 def _unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
     """Remove the client's leader epochs. It may know some from records, but isn't told of new ones."""
-    for key, wanted in entries:
-        wanted.current_leader_epoch = min(wanted.current_leader_epoch, NO_EPOCH)
-        yield key, wanted
+    for key, requested in entries:
+        requested.current_leader_epoch = min(requested.current_leader_epoch, NO_EPOCH)
+        yield key, requested
 
 
 async def forward_list_offsets(request: list_offsets.ListOffsetsRequest, context: GatewayContext) -> Any:
@@ -175,10 +175,10 @@ async def forward_offset_for_leader_epoch(
         return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
 
     def with_real_epochs() -> Iterable[Entry]:
-        for key, wanted in _unfenced(entries(request)):
-            if wanted.leader_epoch == NO_EPOCH and (segment := context.links.upstreams.open_segment(*key)):
-                wanted.leader_epoch = segment.leader_epoch
-            yield key, wanted
+        for key, requested in _unfenced(entries(request)):
+            if requested.leader_epoch == NO_EPOCH and (segment := context.links.upstreams.open_segment(*key)):
+                requested.leader_epoch = segment.leader_epoch
+            yield key, requested
 
     def topic(name: str, partitions: list[Any]) -> Any:
         return offset_for_leader_epoch.OffsetForLeaderTopicResult(topic=name, partitions=partitions)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.gateway.link import NoAnswer, PendingResponse, format_of, header
+from walrusmq.broker.gateway.link import NoResponse, PendingResponse, format_of, header
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.gateway.upstreams import Links
 
 #: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
-LARGE_ANSWERS_SHARE = 0.25
+LARGE_RESPONSES_SHARE = 0.25
 #: Requests don't say which address the client dialed. A client can add it to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
 
@@ -56,7 +56,7 @@ class GatewayContext(Context):
         return connection.local_host, connection.local_port
 
     async def ask(self, node_id: int, request: Any) -> Any:
-        """Send a node a request in the client's version. Returns the response, or a `NoAnswer`."""
+        """Send a node a request in the client's version. Returns the response, or a `NoResponse`."""
         api_key = request.SCHEMA.api_key
         form = format_of(api_key, self.api_version)
         parts = [header(api_key, self.api_version, GATEWAY_CLIENT_ID if api_key == FETCH_KEY else self.client_id)]
@@ -68,7 +68,7 @@ class GatewayContext(Context):
         pending = PendingResponse(self.account)
         self.links.to(node_id).send(parts, pending)
         frame = await pending
-        if isinstance(frame, NoAnswer):
+        if isinstance(frame, NoResponse):
             return frame
         try:
             return form.response.decode(frame, form.body_at, SHORT_ELEMENTS)[0]
@@ -77,8 +77,8 @@ class GatewayContext(Context):
         if api_key == FETCH_KEY or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch asks for no more than its share
             return (await self.slicer.run(steps))[0]
         memory = self.connection.memory
-        if memory.used_bytes > memory.max_bytes * LARGE_ANSWERS_SHARE:
-            return NoAnswer("the gateway has no memory for such a large response now", was_sent=True)
+        if memory.used_bytes > memory.max_bytes * LARGE_RESPONSES_SHARE:
+            return NoResponse("the gateway has no memory for such a large response now", was_sent=True)
         kept = memory.keep(frame)
         try:
             return (await self.slicer.run(steps))[0]
@@ -89,8 +89,8 @@ class GatewayContext(Context):
         """Ask several nodes at once. Both dictionaries have node ids as keys."""
         if len(requests) == 1:
             return {node_id: await self.ask(node_id, request) for node_id, request in requests.items()}
-        answers = await asyncio.gather(*(self.ask(*each) for each in requests.items()))
-        return dict(zip(requests, answers, strict=True))
+        responses = await asyncio.gather(*(self.ask(*each) for each in requests.items()))
+        return dict(zip(requests, responses, strict=True))
 
 
 def changed(message: Any, **fields: Any) -> Any:

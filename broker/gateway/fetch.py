@@ -12,7 +12,7 @@ from typing import Any
 
 from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import GatewayContext
-from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, Wishes, wanted_partitions
+from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, FetchPlan, wanted_partitions
 from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
 from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.fetch import (
 from walrusmq.runtime.time_slicer import Steps
 
 #: The limit on record bytes in one response, not counting its first batch. They pass through memory.
-MAX_ANSWER_BYTES = 1 << 23
+MAX_RESPONSE_BYTES = 1 << 23
 #: The longest part of an encoded answer.
 SLICE_BYTES = 1 << 18
 #: How long a dead node's error is held back, waiting for other nodes' records. Some clients retry without a pause.
@@ -57,10 +57,10 @@ _SHAPE = Shape(
 async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse:
     """Answer a full fetch, or one within a session (KIP-227)."""
     try:
-        wishes = await context.slicer.run(wanted_partitions(request, context))
+        plan = await context.slicer.run(wanted_partitions(request, context))
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    return await _Fetch(request, wishes, context).answer()
+    return await _Fetch(request, plan, context).answer()
 
 
 def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: list[Any], left: int) -> None:
@@ -73,12 +73,12 @@ def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: l
 class _Fetch:
     """One fetch of a client."""
 
-    def __init__(self, request: FetchRequest, wishes: Wishes, context: GatewayContext) -> None:
+    def __init__(self, request: FetchRequest, plan: FetchPlan, context: GatewayContext) -> None:
         self._request = request
-        self._partitions, self._session, self._is_full = wishes
+        self._partitions, self._session, self._is_full = plan
         self._context = context
         self._scatter = Scatter(_SHAPE, context)
-        limits = (request.max_bytes, context.node.settings.fetch_max_bytes, context.share_bytes(), MAX_ANSWER_BYTES)
+        limits = (request.max_bytes, context.node.settings.fetch_max_bytes, context.share_bytes(), MAX_RESPONSE_BYTES)
         self._max_bytes = min(limits)
         self._now_s = asyncio.get_running_loop().time
         self._until_s = self._now_s() + min(request.max_wait_ms, MAX_WAIT_MS) / 1000
@@ -100,14 +100,14 @@ class _Fetch:
 
     def _entries(self) -> Iterable[Entry]:
         """What is asked of each partition. The client's leader epoch is left out: it isn't told of new leaders."""
-        for wanted in self._partitions:
+        for requested in self._partitions:
             partition = FetchPartition(
-                partition=wanted.index,
-                fetch_offset=wanted.fetch_offset,
-                last_fetched_epoch=wanted.last_fetched_epoch,
-                partition_max_bytes=wanted.max_bytes,
+                partition=requested.index,
+                fetch_offset=requested.fetch_offset,
+                last_fetched_epoch=requested.last_fetched_epoch,
+                partition_max_bytes=requested.max_bytes,
             )
-            yield (wanted.topic, wanted.index), partition
+            yield (requested.topic, requested.index), partition
 
     def _for_nodes(self, nodes: int, max_wait_ms: int) -> FetchRequest:
         return FetchRequest(
@@ -149,13 +149,13 @@ class _Fetch:
             return True
         await self._drop_records()
         requests = {node_id: await run(scatter.request(request, shares[node_id])) for node_id in reachable}
-        for node_id, response in (await self._first_answers(requests)).items():
+        for node_id, response in (await self._first_responses(requests)).items():
             if await run(scatter.take(node_id, shares[node_id], response)) or node_id in scatter.unreachable:
                 return False
         self._until_s = 0.0
         return len(requests) == 1 or request.min_bytes <= 1  # otherwise, other nodes may have records
 
-    async def _first_answers(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
+    async def _first_responses(self, requests: dict[int, FetchRequest]) -> dict[int, Any]:
         if len(requests) == 1:
             return await self._context.ask_each(requests)
         asking = {asyncio.create_task(self._context.ask(*each)): each[0] for each in requests.items()}
@@ -168,22 +168,22 @@ class _Fetch:
 
     def _response(self) -> Steps[FetchResponse]:
         session = self._session
-        told: list[Entry] = []
+        reported: list[Entry] = []
         size = dropped_bytes = 0
-        for wanted in self._partitions:
-            key = wanted.topic, wanted.index
+        for requested in self._partitions:
+            key = requested.topic, requested.index
             data = self._scatter.results[key]
             data.current_leader = _NO_HINT
             if size and size + len(data.records) > self._max_bytes:
                 dropped_bytes += len(data.records)
                 data.records = b""  # only the first batch may exceed the limit, not each node's first (KIP-74)
             size += len(data.records)
-            if session is None or session.must_report(wanted, data, self._is_full):
-                told.append((key, data))
+            if session is None or session.must_report(requested, data, self._is_full):
+                reported.append((key, data))
             yield
         account = self._context.account
         account.hold(max(0, account.held_bytes - dropped_bytes))
         topics = yield from by_topic(
-            told, lambda key, each: FetchableTopicResponse(**_name_or_id(key), partitions=each)
+            reported, lambda key, each: FetchableTopicResponse(**_name_or_id(key), partitions=each)
         )
         return FetchResponse(session_id=NO_SESSION if session is None else session.id, responses=topics)

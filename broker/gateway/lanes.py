@@ -19,10 +19,10 @@ from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from walrusmq.broker.gateway.link import Link, NoAnswer, format_of, header
+from walrusmq.broker.gateway.link import Link, NoResponse, format_of, header
 from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S, Links
 from walrusmq.broker.handlers.produce import FIRST_VERSION_WITH_IDS, last_of_each
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_ANSWER, PRODUCE_KEY
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, PRODUCE_KEY
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.produce import (
     LeaderIdAndEpoch,
@@ -187,9 +187,9 @@ class Lanes:
         link.send([frame], partial(self._relayed, request, lane))
         return request.answer
 
-    def _relayed(self, request: _Request, lane: _Lane, frame: memoryview | NoAnswer) -> None:
+    def _relayed(self, request: _Request, lane: _Lane, frame: memoryview | NoResponse) -> None:
         """Relay a plain success. Anything else is treated like the answer to any other request."""
-        if lane.is_confirmed and not (lane.waiting or lane.refused or isinstance(frame, NoAnswer)):
+        if lane.is_confirmed and not (lane.waiting or lane.refused or isinstance(frame, NoResponse)):
             form = format_of(PRODUCE_KEY, request.context.api_version)
             outcome = form.response.decode(frame, form.body_at)[0].responses[0].partition_responses[0]
             if not outcome.error_code and outcome.current_leader.leader_id < 0:
@@ -265,8 +265,8 @@ class Lanes:
         format_of(PRODUCE_KEY, version).request.encode_parts(message, parts)
         link.send(parts, partial(self._answered, batches))
 
-    def _answered(self, batches: list[_Batch], frame: memoryview | NoAnswer) -> None:
-        if isinstance(frame, NoAnswer):
+    def _answered(self, batches: list[_Batch], frame: memoryview | NoResponse) -> None:
+        if isinstance(frame, NoResponse):
             for batch in batches:
                 self._give_up_refused(batch.lane)
                 self._leave_gap(batch)
@@ -360,4 +360,4 @@ class Lanes:
 def _without_acks(response: ProduceResponse) -> object:
     """Kafka reports an error with acks=0 by closing the connection. So does the gateway, unless a node is down."""
     codes = {outcome.error_code for topic in response.responses for outcome in topic.partition_responses}
-    return CLOSE_CONNECTION if codes - {ErrorCode.NONE, NOT_WRITTEN, PERHAPS_WRITTEN} else NO_ANSWER
+    return CLOSE_CONNECTION if codes - {ErrorCode.NONE, NOT_WRITTEN, PERHAPS_WRITTEN} else NO_RESPONSE

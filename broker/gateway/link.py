@@ -62,7 +62,7 @@ NOT_THE_NODE = "something else answers at its address"
 _SIZE = Struct(">I")
 
 
-class NoAnswer(NamedTuple):
+class NoResponse(NamedTuple):
     """The outcome of a request whose node can't be reached."""
 
     reason: str
@@ -70,18 +70,18 @@ class NoAnswer(NamedTuple):
     """Whether the node may have acted on the request."""
 
 
-Done = Callable[[memoryview | NoAnswer], None]
+Done = Callable[[memoryview | NoResponse], None]
 """Receives the response frame without its size prefix, and may keep it."""
 
 
-class PendingResponse(asyncio.Future[memoryview | NoAnswer]):
+class PendingResponse(asyncio.Future[memoryview | NoResponse]):
     """A `Done` for a response that may be long. It waits for its client's memory, and is skipped if it is cancelled."""
 
     def __init__(self, account: Account) -> None:
         super().__init__()
         self.account = account
 
-    def __call__(self, outcome: memoryview | NoAnswer) -> None:
+    def __call__(self, outcome: memoryview | NoResponse) -> None:
         if not self.done():
             self.set_result(outcome)
 
@@ -134,7 +134,7 @@ class Upstream:
             logger.warning("the gateway can't reach node %d: %s%s", self.node_id, reason, more)
 
     @property
-    def owes_answers(self) -> bool:
+    def owes_responses(self) -> bool:
         """Whether any request waits for this node."""
         return any(link.unanswered for link in self.links)
 
@@ -168,7 +168,7 @@ class Link(asyncio.BufferedProtocol):
     def send(self, parts: list[Any], done: Done) -> None:
         """Send a request, given as header and body. ``done`` is called once, and never before this returns."""
         if self.failure is not None:
-            self._give_up(done, NoAnswer(self.failure, was_sent=False))
+            self._give_up(done, NoResponse(self.failure, was_sent=False))
             return
         self._upstream.forwarded += 1
         size, unsent = sum(map(len, parts)), self._unsent
@@ -195,9 +195,9 @@ class Link(asyncio.BufferedProtocol):
         self._unsent.clear()
         self._reader.skip()
         while self.unanswered:
-            self._give_up(self.unanswered.popleft(), NoAnswer(self.failure, self._is_confirmed))
+            self._give_up(self.unanswered.popleft(), NoResponse(self.failure, self._is_confirmed))
 
-    def _give_up(self, done: Done, outcome: NoAnswer) -> None:
+    def _give_up(self, done: Done, outcome: NoResponse) -> None:
         self._upstream.slicer.schedule(partial(done, outcome))
 
     def _fail(self, reason: str) -> None:

@@ -12,7 +12,7 @@ from walrusmq.broker.gateway import by_name, by_partition
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.lanes import Lanes
-from walrusmq.broker.gateway.produce import Verbatim, produce, produce_in_turns
+from walrusmq.broker.gateway.produce import ProduceRelay, produce, produce_in_turns
 from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
@@ -70,7 +70,7 @@ def _route(module: str, api_key: int, version: int) -> Route:
     route = Route(module, api_key, version)
     forward = FORWARDED.get(API_BY_KEY[api_key].name)
     if route.is_produce:
-        route.function, route.long_function, route.remember = produce, produce_in_turns, Verbatim
+        route.function, route.long_function, route.remember = produce, produce_in_turns, ProduceRelay
     elif forward is not None:
         route.function = route.long_function = partial(_collect, forward)
         route.remember = None

@@ -25,7 +25,7 @@ async def produce_in_turns(request: ProduceRequest, context: GatewayContext) -> 
     return await context.slicer.run(context.lanes.take(request, context))
 
 
-class Verbatim:
+class ProduceRelay:
     """Relays a request with one batch, and its answer, without encoding them again. Most requests are like that."""
 
     __slots__ = ("_body_at", "_context", "_header", "correlation_id", "route")

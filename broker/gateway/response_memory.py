@@ -10,7 +10,7 @@ import asyncio
 from collections import deque
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.server.listener import SHORT_MEMORY_PATIENCE_S
+from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.connection import Connection
@@ -68,7 +68,7 @@ class Account:
 
     def has_stalled(self, now_s: float) -> bool:
         """Whether the client has read nothing of its response for too long."""
-        if not self.connection.outgoing.is_paused or now_s - self._unsent_at_s < SHORT_MEMORY_PATIENCE_S:
+        if not self.connection.outgoing.is_paused or now_s - self._unsent_at_s < SHORT_MEMORY_TIMEOUT_S:
             return False
         before, self._unsent_bytes = self._unsent_bytes, self.connection.outgoing.unsent_bytes
         self._unsent_at_s = now_s

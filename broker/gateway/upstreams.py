@@ -18,7 +18,7 @@ from walrusmq.runtime.sockets import is_wildcard
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image import TopicKey
-    from walrusmq.segments.facts import OpenSegment
+    from walrusmq.segments.segment import OpenSegment
 
 #: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on others.
 CHECK_S = 0.25
@@ -70,12 +70,12 @@ class Upstreams:
                 upstream.close_links("the gateway is stopping")
 
     def _check(self, upstream: Upstream) -> None:
-        is_live, owes_answers = self._node.image.is_live(upstream.node_id), upstream.owes_answers
-        is_awaited = is_live and (owes_answers or upstream.silent_checks >= MAX_SILENT_CHECKS)
+        is_live, owes_responses = self._node.image.is_live(upstream.node_id), upstream.owes_responses
+        is_awaited = is_live and (owes_responses or upstream.silent_checks >= MAX_SILENT_CHECKS)
         upstream.silent_checks = upstream.silent_checks + 1 if is_awaited else 0
         reason = self._why_down(upstream)
-        if reason is not None and (owes_answers or not is_live):
-            if owes_answers:
+        if reason is not None and (owes_responses or not is_live):
+            if owes_responses:
                 upstream.report(reason)
             upstream.close_links(reason)
         if upstream.silent_checks % CHECKS_PER_PROBE:

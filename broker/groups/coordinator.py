@@ -116,8 +116,8 @@ class GroupCoordinator:
         """Answer all waiting requests, and stop."""
         self._image.unsubscribe(self._follow)
         self._alarms.stop()
-        for deferred, answer in list(self._waiting.items()):
-            deferred.resolve(answer)
+        for deferred, response in list(self._waiting.items()):
+            deferred.resolve(response)
         self._waiting.clear()
         await self._tasks.end()
         await self.committed.stop()

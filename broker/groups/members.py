@@ -350,10 +350,10 @@ class Roster(Mapping[str, Member]):
         """The subscribed topics under this protocol, or under each member's first one. None if any is unreadable."""
         topics: set[str] = set()
         for member in self._members.values():
-            wanted = topics_of(member.metadata(protocol or member.protocols[0][0]))
-            if wanted is None:
+            requested = topics_of(member.metadata(protocol or member.protocols[0][0]))
+            if requested is None:
                 return None
-            topics.update(wanted)
+            topics.update(requested)
         return topics
 
     def rebalance_timeout_ms(self) -> int:

@@ -145,9 +145,9 @@ class OffsetsLog:
                 CreatableTopicConfig(name="compression.type", value="producer"),
                 CreatableTopicConfig(name="segment.bytes", value=str(settings.offsets_topic_segment_bytes)),
             ]
-            wanted = CreatableTopic(name=OFFSETS_TOPIC, num_partitions=count, replication_factor=1, configs=configs)
+            requested = CreatableTopic(name=OFFSETS_TOPIC, num_partitions=count, replication_factor=1, configs=configs)
             try:
-                command: CreateTopic = TopicPlanner(self._image, settings).plan(wanted, new_topic_id())
+                command: CreateTopic = TopicPlanner(self._image, settings).plan(requested, new_topic_id())
                 await self._proposer.propose(command)
                 await self._proposer.others_have_applied()
             except TopicAlreadyExists:

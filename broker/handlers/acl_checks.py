@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.server.handling import NO_ANSWER
+from walrusmq.broker.server.handling import NO_RESPONSE
 from walrusmq.protocol.messages.delete_acls import (
     DeleteAclsFilter,
 )
@@ -15,17 +15,17 @@ NO_AUTHORIZER = "No Authorizer is configured."
 UNKNOWN = 0
 
 
-def is_unknown_filter(wanted: DescribeAclsRequest | DeleteAclsFilter) -> bool:
+def is_unknown_filter(requested: DescribeAclsRequest | DeleteAclsFilter) -> bool:
     """Whether the filter has an unknown type or operation."""
     return UNKNOWN in (
-        wanted.resource_type_filter,
-        wanted.pattern_type_filter,
-        wanted.operation,
-        wanted.permission_type,
+        requested.resource_type_filter,
+        requested.pattern_type_filter,
+        requested.operation,
+        requested.permission_type,
     )
 
 
 def refuse_unknown(context: Context) -> object:
     """Close the connection, as Kafka does for a request that it can't parse."""
     context.connection.refuse(f"an ACL request with an unknown type or operation ({UNKNOWN})")
-    return NO_ANSWER
+    return NO_RESPONSE

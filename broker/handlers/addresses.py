@@ -75,10 +75,10 @@ def own_address(context: Context) -> HostPort:
 
 def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]:
     """This client's addresses for these nodes, without duplicates."""
-    wanted = set(node_ids)
+    requested = set(node_ids)
     if only := context.only_broker():
-        return [only] if any(map(context.node.image.is_live, wanted)) else []
-    return [address for address in node_addresses(context) if address.node_id in wanted]
+        return [only] if any(map(context.node.image.is_live, requested)) else []
+    return [address for address in node_addresses(context) if address.node_id in requested]
 
 
 def leader_of(image: ClusterImage, topic: TopicKey, index: int) -> Leader:

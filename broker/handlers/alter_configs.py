@@ -42,8 +42,8 @@ async def alter_configs(request: AlterConfigsRequest, context: Context) -> Alter
     ]
     return AlterConfigsResponse(
         responses=[
-            AlterConfigsResourceResponse(**answer)
-            async for answer in alter_resources(alterations, request.validate_only, context)
+            AlterConfigsResourceResponse(**response)
+            async for response in alter_resources(alterations, request.validate_only, context)
         ]
     )
 
@@ -72,19 +72,19 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)
     counts = Counter((alteration.resource_type, alteration.resource_name) for alteration in alterations)
     outcomes: list[KafkaError | None] = [None] * len(alterations)
-    wanted: dict[int, Alteration] = {}
+    requested: dict[int, Alteration] = {}
     async for place, alteration in context.slicer.each(enumerate(alterations)):
         if counts[alteration.resource_type, alteration.resource_name] > 1:
             outcomes[place] = InvalidRequest("Each resource must appear at most once.")
         elif validate_only:
             outcomes[place] = _fault(planner, alteration)
         else:
-            wanted[place] = alteration
+            requested[place] = alteration
     results = await propose_each(
-        partial(_apply, node, planner), list(wanted.values()), PROPOSAL_TIMEOUT_MS, context.slicer
+        partial(_apply, node, planner), list(requested.values()), PROPOSAL_TIMEOUT_MS, context.slicer
     )
     await node.proposer.others_have_applied()
-    for place, result in zip(wanted, results, strict=True):
+    for place, result in zip(requested, results, strict=True):
         outcomes[place] = result
     return outcomes
 

@@ -59,11 +59,11 @@ async def alter_partition_reassignments(
         responses[topic.name] = ReassignableTopicResponse(name=topic.name, partitions=[])
     moves: list[_Move] = []
     every = ((topic.name, each) for topic in request.topics for each in topic.partitions)
-    async for name, wanted in context.slicer.each(every):
-        outcome = ReassignablePartitionResponse(partition_index=wanted.partition_index, error_message=None)
+    async for name, requested in context.slicer.each(every):
+        outcome = ReassignablePartitionResponse(partition_index=requested.partition_index, error_message=None)
         responses[name].partitions.append(outcome)
         try:
-            move = _plan(node, name, wanted, outcome, to_next_node=request.to_next_node)
+            move = _plan(node, name, requested, outcome, to_next_node=request.to_next_node)
         except KafkaError as error:
             _refuse(outcome, error)
         else:
@@ -83,7 +83,7 @@ async def alter_partition_reassignments(
 def _plan(
     node: Services,
     name: str,
-    wanted: ReassignablePartition,
+    requested: ReassignablePartition,
     outcome: ReassignablePartitionResponse,
     *,
     to_next_node: bool,
@@ -92,15 +92,15 @@ def _plan(
 
     Raises UnknownTopicOrPartition, InvalidReplicaAssignment, NothingMoves.
     """
-    index = wanted.partition_index
+    index = requested.partition_index
     topic = node.image.topics_by_name.get(name)
     if topic is None or not 0 <= index < len(topic.partitions):
         raise UnknownTopicOrPartition(f"there is no partition {name}/{index}")
     if to_next_node:
         return _Move(topic.id, index, ANY_NODE, outcome)
-    if wanted.replicas is None:
+    if requested.replicas is None:
         raise NothingMoves(f"{name}/{index} doesn't move")
-    (next_leader,) = checked_nodes(index, wanted.replicas, node.image)
+    (next_leader,) = checked_nodes(index, requested.replicas, node.image)
     if next_leader == topic.partitions[index].open.leader:
         return None
     if not node.image.is_live(next_leader):

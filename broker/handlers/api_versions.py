@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.api_versions import (
 #: Kafka 4.4's value. It tells clients that topic ids, KIP-951 and so on are supported. Kafka's other features
 #: (``group.version``, ``transaction.version`` …) are left out, because clients use them to choose protocols.
 METADATA_VERSION = "metadata.version"
-LEAST_METADATA_LEVEL = 7
+MIN_METADATA_LEVEL = 7
 METADATA_LEVEL = 33
 
 FIRST_VERSION_WITH_SOFTWARE = 3
@@ -40,7 +40,7 @@ def _offered(api_key: int) -> ApiVersion:
 #: Exactly the APIs that have a handler.
 OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
 _SUPPORTED_FEATURES = [
-    SupportedFeatureKey(name=METADATA_VERSION, min_version=LEAST_METADATA_LEVEL, max_version=METADATA_LEVEL)
+    SupportedFeatureKey(name=METADATA_VERSION, min_version=MIN_METADATA_LEVEL, max_version=METADATA_LEVEL)
 ]
 _FINALIZED_FEATURES = [
     FinalizedFeatureKey(name=METADATA_VERSION, max_version_level=METADATA_LEVEL, min_version_level=METADATA_LEVEL)
@@ -58,8 +58,8 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> ApiVersionsRe
         error = _unmet_expectation(request, context)
         if error is not ErrorCode.NONE:
             return ApiVersionsResponse(error_code=error)
-    answers, key = context.node.encoded_answers, (ApiVersionsRequest, context.api_version)
-    return answers.get(key) or answers.keep(key, _encoded(context))
+    responses, key = context.node.encoded_responses, (ApiVersionsRequest, context.api_version)
+    return responses.get(key) or responses.keep(key, _encoded(context))
 
 
 def _encoded(context: Context) -> EncodedResponse:

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_ANSWERS, ImageCache
+from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
@@ -59,7 +59,7 @@ class WaitingFetch(Protocol):
 class Services:
     """The parts of the node that handlers use. Handlers can't start or stop them."""
 
-    me: Identity
+    me: NodeIdentity
     settings: Settings
     clock: Clock
     metrics: Metrics
@@ -84,12 +84,12 @@ class Services:
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)
-    encoded_answers: ImageCache[EncodedResponse] = field(init=False)
+    encoded_responses: ImageCache[EncodedResponse] = field(init=False)
 
     def __post_init__(self) -> None:
         self.fetch_sessions = FetchSessions(self.settings.max_incremental_fetch_session_cache_slots)
         self.metadata_entries = ImageCache(self.image)
-        self.encoded_answers = ImageCache(self.image, MAX_ENCODED_ANSWERS)
+        self.encoded_responses = ImageCache(self.image, MAX_ENCODED_RESPONSES)
 
     def end_waits(self) -> None:
         """Answer all waiting fetches with the available records, and stop new ones from waiting."""

@@ -70,51 +70,51 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     """
     planned: dict[str, CreatePartitions | KafkaError] = {}
     left = MAX_PARTITIONS_PER_REQUEST
-    async for wanted in context.slicer.each(topics):
+    async for requested in context.slicer.each(topics):
         try:
-            planned[wanted.name] = command = _grown(wanted, context.node.image, left)
+            planned[requested.name] = command = _grown(requested, context.node.image, left)
             left -= len(command.partitions)
         except PolicyViolation:
             raise
         except KafkaError as error:
-            planned[wanted.name] = error
+            planned[requested.name] = error
     return planned
 
 
-def _grown(wanted: CreatePartitionsTopic, image: ClusterImage, limit: int) -> CreatePartitions:
+def _grown(requested: CreatePartitionsTopic, image: ClusterImage, limit: int) -> CreatePartitions:
     """The command that lets a topic grow by at most ``limit`` partitions.
 
     Raises UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment or PolicyViolation, in the order in
     which Kafka checks them.
     """
-    topic = image.topics_by_name.get(wanted.name)
+    topic = image.topics_by_name.get(requested.name)
     if topic is None:
-        raise UnknownTopicOrPartition(f"The topic '{wanted.name}' does not exist.")
+        raise UnknownTopicOrPartition(f"The topic '{requested.name}' does not exist.")
     present = len(topic.partitions)
-    added = wanted.count - present
+    added = requested.count - present
     if added == 0:
         raise InvalidPartitions(f"Topic already has {present} partition(s).")
     if added < 0:
         raise InvalidPartitions(
-            f"The topic {topic.name} currently has {present} partition(s); {wanted.count} would not be an increase."
+            f"The topic {topic.name} currently has {present} partition(s); {requested.count} would not be an increase."
         )
     if is_internal(topic.name):
         raise InvalidPartitions(
             f"the number of partitions of {topic.name} can't change: it determines each group's coordinator"
         )
-    if wanted.assignments is not None and len(wanted.assignments) != added:
+    if requested.assignments is not None and len(requested.assignments) != added:
         raise InvalidReplicaAssignment(
-            f"Attempted to add {added} additional partition(s), but only {len(wanted.assignments)} assignment(s) were "
-            "specified."
+            f"Attempted to add {added} additional partition(s), but only {len(requested.assignments)} assignment(s) "
+            "were specified."
         )
     if added > limit:
         raise PolicyViolation(f"one request creates at most {MAX_PARTITIONS_PER_REQUEST} partitions")
-    if wanted.assignments is None:
+    if requested.assignments is None:
         nodes = places_of_more_partitions(image, topic, added)
     else:
         nodes = [
             _assigned(index, assignment.broker_ids, topic, image)
-            for index, assignment in enumerate(wanted.assignments, present)
+            for index, assignment in enumerate(requested.assignments, present)
         ]
     return CreatePartitions(
         topic_id=topic.id,
@@ -125,8 +125,8 @@ def _grown(wanted: CreatePartitionsTopic, image: ClusterImage, limit: int) -> Cr
     )
 
 
-def _assigned(index: int, wanted: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
-    nodes, replicas = checked_nodes(index, wanted, image), len(topic.partitions[0].assigned)
+def _assigned(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
+    nodes, replicas = checked_nodes(index, requested, image), len(topic.partitions[0].assigned)
     if len(nodes) != replicas:
         raise InvalidReplicaAssignment(
             f"partition {index} is assigned to {len(nodes)} nodes, and those of topic {topic.name} have {replicas}"

@@ -18,8 +18,8 @@ from walrusmq.protocol.messages.delete_acls import (
 @handles(DeleteAclsRequest)
 async def delete_acls(request: DeleteAclsRequest, context: Context) -> Any:
     """Refuse each filter."""
-    async for wanted in context.slicer.each(request.filters):
-        if is_unknown_filter(wanted):
+    async for requested in context.slicer.each(request.filters):
+        if is_unknown_filter(requested):
             return refuse_unknown(context)
     refusal = DeleteAclsFilterResult(error_code=ErrorCode.SECURITY_DISABLED, error_message=NO_AUTHORIZER)
     return DeleteAclsResponse(filter_results=[refusal] * len(request.filters))

@@ -42,19 +42,19 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     """Report each partition's result, once the metadata log has recorded its new start offset."""
     node = context.node
     # for a duplicate partition, the last offset wins, as in Kafka
-    wanted: dict[str, dict[int, int]] = {}
+    requested: dict[str, dict[int, int]] = {}
     async for topic in context.slicer.each(request.topics):
-        offsets = wanted.setdefault(topic.name, {})
+        offsets = requested.setdefault(topic.name, {})
         offsets.update((each.partition_index, each.offset) for each in topic.partitions)
     results: dict[tuple[str, int], DeleteRecordsPartitionResult] = {}
     moves: dict[tuple[str, int], _Move] = {}
     async for name, index in context.slicer.each(
-        (name, index) for name, offsets in wanted.items() for index in offsets
+        (name, index) for name, offsets in requested.items() for index in offsets
     ):
         result = DeleteRecordsPartitionResult(partition_index=index, low_watermark=NO_OFFSET)
         results[name, index] = result
         try:
-            moves[name, index] = _plan(node, name, index, wanted[name][index])
+            moves[name, index] = _plan(node, name, index, requested[name][index])
         except KafkaError as error:
             result.error_code = error.code
     timeout_ms = max(request.timeout_ms, MIN_TIMEOUT_MS)
@@ -67,7 +67,7 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     return DeleteRecordsResponse(
         topics=[
             DeleteRecordsTopicResult(name=name, partitions=[results[name, index] for index in offsets])
-            async for name, offsets in context.slicer.each(wanted.items())
+            async for name, offsets in context.slicer.each(requested.items())
             if offsets
         ]
     )

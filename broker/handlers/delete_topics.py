@@ -36,14 +36,14 @@ FIRST_VERSION_WITH_IDS = 6
 async def delete_topics(request: DeleteTopicsRequest, context: Context) -> DeleteTopicsResponse:
     """Handle each topic independently, so that one failure doesn't affect the others."""
     if context.api_version >= FIRST_VERSION_WITH_IDS:
-        wanted = request.topics
+        requested = request.topics
     else:
-        wanted = [DeleteTopicState(name=name) for name in request.topic_names]
-    results = [result async for result in context.slicer.each(_plan(wanted, context.node.image))]
+        requested = [DeleteTopicState(name=name) for name in request.topic_names]
+    results = [result async for result in context.slicer.each(_plan(requested, context.node.image))]
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
-        states = context.slicer.each(wanted)
+        states = context.slicer.each(requested)
         return DeleteTopicsResponse(responses=[_failed(state.name, state.topic_id, late) async for state in states])
     deletable = [result for result in results if not result.error_code]
     commands = [DeleteTopic(topic_id=result.topic_id) for result in deletable]
@@ -55,11 +55,11 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     return DeleteTopicsResponse(responses=results)
 
 
-def _plan(wanted: list[DeleteTopicState], image: ClusterImage) -> Iterator[DeletableTopicResult]:
+def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[DeletableTopicResult]:
     """A result for each topic: those without an error are to be deleted."""
-    contradictory = [state for state in wanted if (state.name is None) == (state.topic_id == ZERO_UUID)]
-    ids = Counter(state.topic_id for state in wanted if state.name is None and state.topic_id != ZERO_UUID)
-    names = Counter(state.name for state in wanted if state.name is not None and state.topic_id == ZERO_UUID)
+    contradictory = [state for state in requested if (state.name is None) == (state.topic_id == ZERO_UUID)]
+    ids = Counter(state.topic_id for state in requested if state.name is None and state.topic_id != ZERO_UUID)
+    names = Counter(state.name for state in requested if state.name is not None and state.topic_id == ZERO_UUID)
     yield from map(_contradictory, contradictory)
     for name, count in names.items():
         yield _by_name(name, count, ids, image)
@@ -69,10 +69,10 @@ def _plan(wanted: list[DeleteTopicState], image: ClusterImage) -> Iterator[Delet
 
 def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:
     if state.name is None:
-        told = "Neither topic name nor id were specified."
+        reported = "Neither topic name nor id were specified."
     else:
-        told = "You may not specify both topic name and topic id."
-    return _failed(state.name, state.topic_id, InvalidRequest(told))
+        reported = "You may not specify both topic name and topic id."
+    return _failed(state.name, state.topic_id, InvalidRequest(reported))
 
 
 def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) -> DeletableTopicResult:
@@ -81,11 +81,11 @@ def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) ->
     if count > 1:
         return _failed(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))
     if topic is None:
-        told = f"This server does not host this topic-partition. The topic '{name}' does not exist."
-        return _failed(name, ZERO_UUID, UnknownTopicOrPartition(told))
+        reported = f"This server does not host this topic-partition. The topic '{name}' does not exist."
+        return _failed(name, ZERO_UUID, UnknownTopicOrPartition(reported))
     if ids.pop(topic.id, 0):
-        told = "The provided topic name maps to an ID that was already supplied."
-        return _failed(name, topic.id, InvalidRequest(told))
+        reported = "The provided topic name maps to an ID that was already supplied."
+        return _failed(name, topic.id, InvalidRequest(reported))
     return DeletableTopicResult(name=name, topic_id=topic.id)
 
 

@@ -36,11 +36,11 @@ def _describe(group_id: str, context: Context, size: ResponseSize) -> DescribedG
     try:
         size.check()
         group = context.node.groups().group(group_id)
-        answer = _missing(group_id, context) if group is None else described(group)
-        size.grow(1 + len(answer.members), sum(map(_bytes_of, answer.members)))
+        response = _missing(group_id, context) if group is None else described(group)
+        size.grow(1 + len(response.members), sum(map(_bytes_of, response.members)))
     except KafkaError as error:
         return DescribedGroup(group_id=group_id, error_code=error.code)
-    return answer
+    return response
 
 
 def _bytes_of(member: DescribedGroupMember) -> int:

@@ -53,11 +53,11 @@ async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str
     return dict(found)
 
 
-async def _sizes(wanted: dict[str, Iterable[int]], context: Context) -> list[DescribeLogDirsTopic]:
+async def _sizes(requested: dict[str, Iterable[int]], context: Context) -> list[DescribeLogDirsTopic]:
     """By topic, the partitions that this node leads or holds a segment of."""
     node = context.node
     topics = []
-    async for name, indexes in context.slicer.each(wanted.items()):
+    async for name, indexes in context.slicer.each(requested.items()):
         sizes = []
         async for index in context.slicer.each(indexes):
             topic = node.image.topics_by_name.get(name)  # it may be deleted meanwhile

@@ -36,19 +36,19 @@ async def describe_producers(request: DescribeProducersRequest, context: Context
         described = TopicResponse(name=topic.name)
         topics.append(described)
         async for index in context.slicer.each(topic.partition_indexes):
-            answer = await _describe(context, topic.name, index, left)
-            left -= len(answer.active_producers)
-            described.partitions.append(answer)
+            response = await _describe(context, topic.name, index, left)
+            left -= len(response.active_producers)
+            described.partitions.append(response)
     return DescribeProducersResponse(topics=topics)
 
 
 async def _describe(context: Context, name: str, index: int, limit: int) -> PartitionResponse:
-    answer = PartitionResponse(partition_index=index)
+    response = PartitionResponse(partition_index=index)
     try:
-        answer.active_producers = await _producers(context, name, index, limit)
+        response.active_producers = await _producers(context, name, index, limit)
     except KafkaError as error:
-        answer.error_code, answer.error_message = error.code, str(error)
-    return answer
+        response.error_code, response.error_message = error.code, str(error)
+    return response
 
 
 async def _producers(context: Context, name: str, index: int, limit: int) -> list[ProducerState]:

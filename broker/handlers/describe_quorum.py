@@ -29,8 +29,8 @@ NOT_HOSTED = "This server does not host this topic-partition."
 @handles(DescribeQuorumRequest)
 async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> DescribeQuorumResponse:
     """Describe the metadata log. As in Kafka, the request must ask for nothing else."""
-    wanted = [(topic.topic_name, each.partition_index) for topic in request.topics for each in topic.partitions]
-    is_metadata = wanted == [(METADATA_LOG_NAME, METADATA_PARTITION)] and len(request.topics) == 1
+    requested = [(topic.topic_name, each.partition_index) for topic in request.topics for each in topic.partitions]
+    is_metadata = requested == [(METADATA_LOG_NAME, METADATA_PARTITION)] and len(request.topics) == 1
     response = DescribeQuorumResponse(error_message="")
     if is_metadata:
         log = _metadata_log(await context.node.cluster.describe_members(), context)

@@ -113,14 +113,14 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
             sealed, last = list(partition.sealed), partition.open  # they may change between turns
             described.segments = [
                 SegmentDetails(
-                    segment_id=facts.id,
-                    leader_id=facts.leader,
-                    first_offset=facts.first_offset,
-                    end_offset=facts.end_offset,
-                    size_bytes=facts.size_bytes,
-                    members=list(facts.members),
+                    segment_id=segment.id,
+                    leader_id=segment.leader,
+                    first_offset=segment.first_offset,
+                    end_offset=segment.end_offset,
+                    size_bytes=segment.size_bytes,
+                    members=list(segment.members),
                 )
-                async for facts in context.slicer.each(sealed)
+                async for segment in context.slicer.each(sealed)
             ]
             described.segments.append(
                 SegmentDetails(

@@ -29,7 +29,7 @@ async def describe_user_scram_credentials(
 def _unknown(name: str, count: int) -> DescribeUserScramCredentialsResult:
     if count > 1:
         code = ErrorCode.DUPLICATE_RESOURCE
-        told = "Cannot describe SCRAM credentials for the same user twice in a single request"
+        reported = "Cannot describe SCRAM credentials for the same user twice in a single request"
     else:
-        code, told = ErrorCode.RESOURCE_NOT_FOUND, "Attempt to describe a user credential that does not exist"
-    return DescribeUserScramCredentialsResult(user=name, error_code=code, error_message=f"{told}: {name}")
+        code, reported = ErrorCode.RESOURCE_NOT_FOUND, "Attempt to describe a user credential that does not exist"
+    return DescribeUserScramCredentialsResult(user=name, error_code=code, error_message=f"{reported}: {name}")

@@ -55,7 +55,7 @@ SHORT_PARTITIONS = 200
 #: nodes for one client, and needs all connections back as soon as one node has answered.
 GATEWAY_CLIENT_ID = "walrusmq-gateway"
 
-Wishes = tuple[list[WantedPartition], Session | None, bool]
+FetchPlan = tuple[list[WantedPartition], Session | None, bool]
 """The partitions to read, the session, and whether the answer must name all of them."""
 
 
@@ -101,19 +101,19 @@ class Fetch:
         self,
         request: FetchRequest,
         context: Context,
-        wanted: list[WantedPartition],
+        requested: list[WantedPartition],
         session: Session | None,
         session_is_new: bool,
     ) -> None:
         self._context = context
-        self._wanted = wanted
+        self._wanted = requested
         self._session = session
         self._session_is_new = session_is_new
         self._min_bytes = request.min_bytes
         self._max_bytes = min(request.max_bytes, context.node.settings.fetch_max_bytes)
         self._is_committed_only = request.isolation_level == READ_COMMITTED
         self._is_replica = request.replica_id >= 0 or request.replica_state.replica_id >= 0
-        self._is_long = len(wanted) > SHORT_PARTITIONS
+        self._is_long = len(requested) > SHORT_PARTITIONS
         self._errors: FetchErrors | None = None
 
     def begin(self, max_wait_ms: int) -> FetchResponse | Deferred | Coroutine[Any, Any, FetchResponse]:
@@ -185,13 +185,13 @@ class Fetch:
             self.end()
 
     def _watch(self) -> Steps[None]:
-        sizes = {id(wanted): len(data.records) for wanted, data in self._found if data.records}
+        sizes = {id(requested): len(data.records) for requested, data in self._found if data.records}
         release(self._found)
-        for wanted in self._wanted:
-            partition = self._partition(wanted)
+        for requested in self._wanted:
+            partition = self._partition(requested)
             if partition is not None:
-                size = sizes.get(id(wanted), 0)
-                self._watched[partition] = _Watched(wanted, partition.log, partition.high_position - size, size)
+                size = sizes.get(id(requested), 0)
+                self._watched[partition] = _Watched(requested, partition.log, partition.high_position - size, size)
                 partition.watch(self._woken)
             yield
 
@@ -212,7 +212,7 @@ class Fetch:
         watched, log = self._watched[partition], partition.log
         if self._min_bytes <= 1 or partition.is_gone or log is not watched.log:
             return True
-        if watched.wanted.fetch_offset < log.facts.first_offset:
+        if watched.wanted.fetch_offset < log.segment.first_offset:
             return True
         size = partition.high_position - watched.position
         self._left -= size - watched.size
@@ -250,12 +250,12 @@ class Fetch:
         self._context.node.waiting_fetches.discard(self)
         self._context.connection.when_lost = None
 
-    def _partition(self, wanted: WantedPartition) -> Partition | None:
+    def _partition(self, requested: WantedPartition) -> Partition | None:
         node = self._context.node
         table: Any = node.led.by_id if self._context.api_version >= FIRST_VERSION_WITH_IDS else node.led.by_name
-        partitions = table.get(wanted.topic)
-        partition = None if partitions is None else partitions.get(wanted.index)
-        return node.led.get(wanted.topic, wanted.index) if partition is None else partition
+        partitions = table.get(requested.topic)
+        partition = None if partitions is None else partitions.get(requested.index)
+        return node.led.get(requested.topic, requested.index) if partition is None else partition
 
     def _read(self) -> Steps[None]:
         """Read every wanted partition, and see whether that is enough to answer.
@@ -269,22 +269,22 @@ class Fetch:
         if self._errors is not None:
             self._errors.read_again()
         may_skip = self._session is not None and not self._session_is_new and not self._is_replica
-        for wanted in self._wanted:
-            partition = self._partition(wanted)
-            if may_skip and partition is not None and has_nothing_new(partition, wanted):
+        for requested in self._wanted:
+            partition = self._partition(requested)
+            if may_skip and partition is not None and has_nothing_new(partition, requested):
                 yield
                 continue
             data = PartitionData(
-                partition_index=wanted.index, high_watermark=-1, records=b"", aborted_transactions=None
+                partition_index=requested.index, high_watermark=-1, records=b"", aborted_transactions=None
             )
             if partition is None:
-                data.error_code = int(self._context.node.led.why_not_led(wanted.topic, wanted.index).code)
+                data.error_code = int(self._context.node.led.why_not_led(requested.topic, requested.index).code)
                 data.aborted_transactions = []
             elif self._is_replica:
                 data.error_code = int(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             else:
                 try:
-                    if self._read_partition(partition, wanted, data, self._left):
+                    if self._read_partition(partition, requested, data, self._left):
                         self._is_enough = True
                 except KafkaError as error:
                     data.error_code = int(error.code)
@@ -292,28 +292,28 @@ class Fetch:
                 self._is_enough = True
             elif data.error_code or self._errors is not None:
                 self._errors = self._errors or FetchErrors(self._context)
-                self._errors.note(wanted, data)
+                self._errors.note(requested, data)
             self._left -= len(data.records)
-            found.append((wanted, data))
+            found.append((requested, data))
             yield
         if self._max_bytes - self._left >= self._min_bytes or (self._errors is not None and not self._errors.hold_ms):
             self._is_enough = True
 
-    def _read_partition(self, partition: Partition, wanted: WantedPartition, data: PartitionData, left: int) -> bool:
+    def _read_partition(self, partition: Partition, requested: WantedPartition, data: PartitionData, left: int) -> bool:
         """Read one partition into ``data``. Returns True if it had more than fits, so the fetch needn't wait.
 
         Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
         """
         minimum_one = left == self._max_bytes  # nothing has been found yet
-        partition.check_leader_epoch(wanted.current_leader_epoch)
-        if wanted.last_fetched_epoch >= 0 and self._diverges(partition, wanted, data):
+        partition.check_leader_epoch(requested.current_leader_epoch)
+        if requested.last_fetched_epoch >= 0 and self._diverges(partition, requested, data):
             return False
-        has_more = not minimum_one and wanted.fetch_offset < partition.high_watermark
+        has_more = not minimum_one and requested.fetch_offset < partition.high_watermark
         if left > 0 or minimum_one:
-            region = partition.read(wanted.fetch_offset, min(wanted.max_bytes, left), minimum_one)
+            region = partition.read(requested.fetch_offset, min(requested.max_bytes, left), minimum_one)
             if region is not None:
                 data.records = region
-                is_sealed = wanted.fetch_offset < partition.log.facts.first_offset
+                is_sealed = requested.fetch_offset < partition.log.segment.first_offset
                 has_more = (
                     isinstance(region, bytes) or is_sealed or region.position + region.size < partition.high_position
                 )
@@ -324,13 +324,13 @@ class Fetch:
         return has_more
 
     @staticmethod
-    def _diverges(partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
+    def _diverges(partition: Partition, requested: WantedPartition, data: PartitionData) -> bool:
         """Whether the client's log has diverged from this one. If so, report where in ``data`` (KIP-595)."""
-        end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        end = partition.end_offset_for_epoch(requested.last_fetched_epoch)
         if end is None:
-            raise OffsetOutOfRange(f"no segment has the epoch {wanted.last_fetched_epoch}")
+            raise OffsetOutOfRange(f"no segment has the epoch {requested.last_fetched_epoch}")
         epoch, end_offset = end
-        if epoch >= wanted.last_fetched_epoch and end_offset >= wanted.fetch_offset:
+        if epoch >= requested.last_fetched_epoch and end_offset >= requested.fetch_offset:
             return False
         data.diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
         data.high_watermark = data.last_stable_offset = partition.high_watermark
@@ -344,29 +344,29 @@ class Fetch:
         leaders: set[int] = set()
         if self._errors is not None:
             self._errors.answered()
-        for wanted, data in self._found:
+        for requested, data in self._found:
             yield
             if data.error_code:
                 self._context.node.metrics.count_error(FETCH_KEY, data.error_code)
                 if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-                    self._check_last_served(wanted)
+                    self._check_last_served(requested)
                 if (
                     data.error_code in ERRORS_WITH_LEADER_HINT
                     and self._context.api_version >= FIRST_VERSION_WITH_LEADERS
                 ):
-                    leader = leader_of(self._context.node.image, wanted.topic, wanted.index)
+                    leader = leader_of(self._context.node.image, requested.topic, requested.index)
                     data.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.epoch)
                     leaders.add(leader.node_id)
             if data.records:
-                self._watch_progress(wanted)
-            if session is not None and not session.must_report(wanted, data, self._session_is_new):
+                self._watch_progress(requested)
+            if session is not None and not session.must_report(requested, data, self._session_is_new):
                 continue
-            topic = topics.get(wanted.topic)
+            topic = topics.get(requested.topic)
             if topic is None:
-                topic = topics[wanted.topic] = (
-                    FetchableTopicResponse(topic_id=wanted.topic)
-                    if isinstance(wanted.topic, bytes)
-                    else FetchableTopicResponse(topic=wanted.topic)
+                topic = topics[requested.topic] = (
+                    FetchableTopicResponse(topic_id=requested.topic)
+                    if isinstance(requested.topic, bytes)
+                    else FetchableTopicResponse(topic=requested.topic)
                 )
                 response.responses.append(topic)
             topic.partitions.append(data)
@@ -376,36 +376,36 @@ class Fetch:
                 for address in addresses_of(leaders, self._context)
             ]
 
-    def _watch_progress(self, wanted: WantedPartition) -> None:
+    def _watch_progress(self, requested: WantedPartition) -> None:
         """Check the records if the consumer keeps fetching the same ones."""
         progress = self._context.prepared.get(FetchProgress)
         if progress is None:
             progress = self._context.prepared[FetchProgress] = FetchProgress()
-        if progress.is_stuck((wanted.topic, wanted.index), wanted.fetch_offset):
-            self._check_records(wanted, wanted.fetch_offset)
+        if progress.is_stuck((requested.topic, requested.index), requested.fetch_offset):
+            self._check_records(requested, requested.fetch_offset)
 
-    def _check_last_served(self, wanted: WantedPartition) -> None:
+    def _check_last_served(self, requested: WantedPartition) -> None:
         """Check the records that a consumer got before it jumped out of range. Damage may have sent it there."""
         progress = self._context.prepared.get(FetchProgress)
-        if progress is not None and (offset := progress.last_served((wanted.topic, wanted.index))) is not None:
-            self._check_records(wanted, offset)
+        if progress is not None and (offset := progress.last_served((requested.topic, requested.index))) is not None:
+            self._check_records(requested, offset)
 
-    def _check_records(self, wanted: WantedPartition, offset: int) -> None:
+    def _check_records(self, requested: WantedPartition, offset: int) -> None:
         from walrusmq.segments.unreadable import look_for_unreadable
 
-        partition = self._partition(wanted)
+        partition = self._partition(requested)
         if partition is not None:
             with suppress(KafkaError):  # there is nothing left to check
                 look_for_unreadable(partition, offset)
 
 
-def has_nothing_new(partition: Partition, wanted: WantedPartition) -> bool:
+def has_nothing_new(partition: Partition, requested: WantedPartition) -> bool:
     """Whether a session's client is at the end of the partition, and has its latest state."""
     return (
-        wanted.fetch_offset == partition.high_watermark == wanted.sent_high_watermark
-        and partition.log_start_offset == wanted.sent_log_start_offset
-        and wanted.current_leader_epoch in (-1, partition.leader_epoch)
-        and wanted.last_fetched_epoch in (-1, partition.leader_epoch)
+        requested.fetch_offset == partition.high_watermark == requested.sent_high_watermark
+        and partition.log_start_offset == requested.sent_log_start_offset
+        and requested.current_leader_epoch in (-1, partition.leader_epoch)
+        and requested.last_fetched_epoch in (-1, partition.leader_epoch)
     )
 
 
@@ -428,10 +428,10 @@ def fetch(request: FetchRequest, context: Context) -> Any:
 async def fetch_in_turns(request: FetchRequest, context: Context) -> Any:
     """Do the same for a request that names many partitions."""
     try:
-        wishes = await context.slicer.run(wanted_partitions(request, context))
+        plan = await context.slicer.run(wanted_partitions(request, context))
     except KafkaError as error:
         return _without_session(error, context)
-    outcome = Fetch(request, context, *wishes).begin(request.max_wait_ms)
+    outcome = Fetch(request, context, *plan).begin(request.max_wait_ms)
     return await outcome if asyncio.iscoroutine(outcome) else outcome
 
 
@@ -440,7 +440,7 @@ def _without_session(error: KafkaError, context: Context) -> FetchResponse:
     return FetchResponse(error_code=int(error.code))
 
 
-def wanted_partitions(request: FetchRequest, context: Context) -> Steps[Wishes]:
+def wanted_partitions(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
     """Create, update or close the request's session, and return what to read. Raises session errors."""
     uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_IDS
     sessions = context.node.fetch_sessions

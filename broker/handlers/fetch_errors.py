@@ -25,12 +25,14 @@ MAX_CONNECTIONS = 10_000
 class FetchErrors:
     """The errors of one fetch, which reads its partitions once or several times."""
 
-    __slots__ = ("_context", "_digest", "_told", "_unreadable")
+    __slots__ = ("_context", "_digest", "_reported", "_unreadable")
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        told = context.node.failed_fetches.get(context.connection.sender)
-        self._told = told if told is not None and context.node.clock.monotonic() - told.at_s <= AT_ONCE_S else None
+        reported = context.node.failed_fetches.get(context.connection.sender)
+        self._reported = (
+            reported if reported is not None and context.node.clock.monotonic() - reported.at_s <= AT_ONCE_S else None
+        )
         self._digest = 0
         """A hash of the errors that the client can act on, with what it asked and who leads. 0 if there are none."""
         self._unreadable: set[int] = set()
@@ -39,15 +41,15 @@ class FetchErrors:
         """All partitions are about to be read again."""
         self._digest = 0
 
-    def note(self, wanted: WantedPartition, data: PartitionData) -> None:
+    def note(self, requested: WantedPartition, data: PartitionData) -> None:
         """Look at what was read. A storage error stays until there are records: a new attempt may be under way."""
         if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-            self._unreadable.add(id(wanted))
+            self._unreadable.add(id(requested))
         elif data.error_code:
-            leader = leader_of(self._context.node.image, wanted.topic, wanted.index)
-            asked = wanted.topic, wanted.index, wanted.fetch_offset, wanted.current_leader_epoch
+            leader = leader_of(self._context.node.image, requested.topic, requested.index)
+            asked = requested.topic, requested.index, requested.fetch_offset, requested.current_leader_epoch
             self._digest += hash((asked, data.error_code, leader))  # a sum, because clients shuffle their partitions
-        elif id(wanted) in self._unreadable and not data.records and wanted.fetch_offset < data.high_watermark:
+        elif id(requested) in self._unreadable and not data.records and requested.fetch_offset < data.high_watermark:
             data.error_code = int(ErrorCode.KAFKA_STORAGE_ERROR)
             data.high_watermark = data.last_stable_offset = data.log_start_offset = -1
 
@@ -56,7 +58,9 @@ class FetchErrors:
         """How long the fetch may wait for records of its other partitions."""
         if not self._digest:
             return MAX_HOLD_MS
-        return self._told.next_hold_ms if self._told is not None and self._told.digest == self._digest else 0
+        return (
+            self._reported.next_hold_ms if self._reported is not None and self._reported.digest == self._digest else 0
+        )
 
     def answered(self) -> None:
         """The client is being told."""

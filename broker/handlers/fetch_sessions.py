@@ -54,29 +54,29 @@ class Session:
     owner: str = ""
     """The address of its client."""
 
-    def must_report(self, wanted: WantedPartition, data: PartitionData, is_full: bool) -> bool:
+    def must_report(self, requested: WantedPartition, data: PartitionData, is_full: bool) -> bool:
         """Whether the response must include this partition. If so, record the state that is sent."""
         is_news = (
             is_full
             or data.error_code != 0
             or bool(data.records)
             or data.diverging_epoch.epoch >= 0
-            or data.high_watermark != wanted.sent_high_watermark
-            or data.log_start_offset != wanted.sent_log_start_offset
+            or data.high_watermark != requested.sent_high_watermark
+            or data.log_start_offset != requested.sent_log_start_offset
         )
         if is_news:
-            wanted.sent_high_watermark = -1 if data.error_code else data.high_watermark
-            wanted.sent_log_start_offset = data.log_start_offset
+            requested.sent_high_watermark = -1 if data.error_code else data.high_watermark
+            requested.sent_log_start_offset = data.log_start_offset
             if data.records and not is_full:
-                key = (wanted.topic, wanted.index)
+                key = (requested.topic, requested.index)
                 if key in self.partitions:
                     self.partitions.move_to_end(key)
         return is_news
 
 
-def has_illegal_name(wanted: Iterable[PartitionKey]) -> bool:
+def has_illegal_name(requested: Iterable[PartitionKey]) -> bool:
     """Whether a topic name is too long to be valid. A session would otherwise keep up to 32 KB for it."""
-    return any(len(topic) > MAX_NAME_LENGTH for topic in {topic for topic, _ in wanted})
+    return any(len(topic) > MAX_NAME_LENGTH for topic in {topic for topic, _ in requested})
 
 
 class FetchSessions:
@@ -99,15 +99,15 @@ class FetchSessions:
         return len(self._sessions)
 
     def create(
-        self, wanted: Mapping[PartitionKey, WantedPartition], uses_topic_ids: bool, now_s: float, owner: str = ""
+        self, requested: Mapping[PartitionKey, WantedPartition], uses_topic_ids: bool, now_s: float, owner: str = ""
     ) -> Session | None:
         """A session for these partitions; None when there is no room for one."""
-        if has_illegal_name(wanted) or not self._make_room(len(wanted), now_s, owner):
+        if has_illegal_name(requested) or not self._make_room(len(requested), now_s, owner):
             return None
         session_id = self._random.randint(1, MAX_EPOCH)
         while session_id in self._sessions:
             session_id = self._random.randint(1, MAX_EPOCH)
-        partitions = OrderedDict(wanted)
+        partitions = OrderedDict(requested)
         session = Session(session_id, 1, uses_topic_ids, partitions, now_s, owner)
         self._sessions[session_id] = session
         self._held[owner] += 1 + len(partitions)
@@ -162,15 +162,15 @@ class FetchSessions:
     ) -> None:
         partitions = session.partitions
         before = len(partitions)
-        for key, wanted in changed.items():
+        for key, requested in changed.items():
             known = partitions.get(key)
             if known is None:
-                partitions[key] = wanted
+                partitions[key] = requested
             else:
-                known.fetch_offset = wanted.fetch_offset
-                known.max_bytes = wanted.max_bytes
-                known.current_leader_epoch = wanted.current_leader_epoch
-                known.last_fetched_epoch = wanted.last_fetched_epoch
+                known.fetch_offset = requested.fetch_offset
+                known.max_bytes = requested.max_bytes
+                known.current_leader_epoch = requested.current_leader_epoch
+                known.last_fetched_epoch = requested.last_fetched_epoch
         for key in forgotten:
             partitions.pop(key, None)
         self._partitions += len(partitions) - before

@@ -11,7 +11,7 @@ Value = TypeVar("Value")
 
 #: How many whole responses are cached. Clients of one kind use the same version, and a response for 10,000 partitions
 #: takes half a megabyte.
-MAX_ENCODED_ANSWERS = 16
+MAX_ENCODED_RESPONSES = 16
 
 
 class ImageCache(Generic[Value]):

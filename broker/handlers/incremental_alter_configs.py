@@ -31,7 +31,7 @@ async def incremental_alter_configs(
     ]
     return IncrementalAlterConfigsResponse(
         responses=[
-            AlterConfigsResourceResponse(**answer)
-            async for answer in alter_resources(alterations, request.validate_only, context)
+            AlterConfigsResourceResponse(**response)
+            async for response in alter_resources(alterations, request.validate_only, context)
         ]
     )

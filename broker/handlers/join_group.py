@@ -22,13 +22,13 @@ MAX_PROTOCOLS = 100
 @handles(JoinGroupRequest)
 def join_group(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | Deferred:
     """Respond when the generation begins, or immediately if the member is refused."""
-    answer = _join(request, context)
+    reply = _join(request, context)
     if context.api_version >= FIRST_VERSION_WITHOUT_PROTOCOL:
-        return answer
-    if isinstance(answer, JoinGroupResponse):
-        return _with_protocol(answer)
+        return reply
+    if isinstance(reply, JoinGroupResponse):
+        return _with_protocol(reply)
     named = Deferred()
-    answer.when_done(lambda response: named.resolve(_with_protocol(response)))
+    reply.when_done(lambda response: named.resolve(_with_protocol(response)))
     return named
 
 
@@ -46,19 +46,19 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     if group is None:
         return refused_join(request.member_id, UnknownMemberId(f"there is no group {request.group_id}"))
     stopping = refused_join(request.member_id, NotCoordinator("the node is stopping"))
-    answer = coordinator.waiting(stopping)
+    response = coordinator.waiting(stopping)
     group.join(
         request,
         coordinator.new_member_id(_member_id_prefix(request, context)),
         context.api_version >= FIRST_VERSION_WITH_IDS_FIRST,
         context.client_id or "",
         client_host,
-        answer,
+        response,
         coordinator.now_ms(),
         context.api_version >= FIRST_VERSION_THAT_SKIPS_ASSIGNMENT,
     )
     coordinator.act(group)
-    return answer
+    return response
 
 
 def _member_id_prefix(request: JoinGroupRequest, context: Context) -> str:

@@ -28,17 +28,17 @@ async def list_config_resources(request: ListConfigResourcesRequest, context: Co
     if context.api_version < FIRST_VERSION_WITH_TYPES:
         return ListConfigResourcesResponse()
     known = {*ResourceType, *KINDS_ELSEWHERE}
-    wanted = set(request.resource_types) or known
-    if not wanted <= known:
+    requested = set(request.resource_types) or known
+    if not requested <= known:
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
-    resources = context.slicer.each(_resources(wanted, context.node.image))
+    resources = context.slicer.each(_resources(requested, context.node.image))
     return ListConfigResourcesResponse(config_resources=[resource async for resource in resources])
 
 
-def _resources(wanted: set[int], image: ClusterImage) -> Iterator[ConfigResource]:
-    if ResourceType.BROKER in wanted:
+def _resources(requested: set[int], image: ClusterImage) -> Iterator[ConfigResource]:
+    if ResourceType.BROKER in requested:
         for node_id in list(image.nodes):
             yield ConfigResource(resource_name=str(node_id), resource_type=ResourceType.BROKER)
-    if ResourceType.TOPIC in wanted:
+    if ResourceType.TOPIC in requested:
         for name in list(image.topics_by_name):
             yield ConfigResource(resource_name=name, resource_type=ResourceType.TOPIC)

@@ -58,31 +58,31 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
     topics: dict[str, ListOffsetsTopicResponse] = {}
     answered: dict[tuple[str, int], ListOffsetsPartitionResponse] = {}
     async for topic in context.slicer.each(request.topics):
-        async for wanted in context.slicer.each(topic.partitions):
-            key = (topic.name, wanted.partition_index)
+        async for requested in context.slicer.each(topic.partitions):
+            key = (topic.name, requested.partition_index)
             if key in answered:
                 _fail(answered[key], InvalidRequest("the request has this partition twice"))
                 continue
             if topic.name not in topics:
                 topics[topic.name] = ListOffsetsTopicResponse(name=topic.name)
-            answered[key] = await _answer(request, topic.name, wanted, context)
+            answered[key] = await _answer(request, topic.name, requested, context)
             topics[topic.name].partitions.append(answered[key])
     return ListOffsetsResponse(topics=list(topics.values()))
 
 
 async def _answer(
-    request: ListOffsetsRequest, topic: str, wanted: ListOffsetsPartition, context: Context
+    request: ListOffsetsRequest, topic: str, requested: ListOffsetsPartition, context: Context
 ) -> ListOffsetsPartitionResponse:
-    answer = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
+    response = ListOffsetsPartitionResponse(partition_index=requested.partition_index)
     try:
-        found = await _find(request, topic, wanted, context)
+        found = await _find(request, topic, requested, context)
     except KafkaError as error:
-        _fail(answer, error)
+        _fail(response, error)
     else:
-        answer.timestamp, answer.offset = found.timestamp, found.offset
+        response.timestamp, response.offset = found.timestamp, found.offset
         if context.api_version >= FIRST_VERSION_WITH_EPOCHS:
-            answer.leader_epoch = found.leader_epoch
-    return answer
+            response.leader_epoch = found.leader_epoch
+    return response
 
 
 def _fail(answer: ListOffsetsPartitionResponse, error: KafkaError) -> None:
@@ -90,20 +90,20 @@ def _fail(answer: ListOffsetsPartitionResponse, error: KafkaError) -> None:
     answer.timestamp, answer.offset, answer.leader_epoch = NOTHING
 
 
-async def _find(request: ListOffsetsRequest, topic: str, wanted: ListOffsetsPartition, context: Context) -> Found:
+async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsPartition, context: Context) -> Found:
     if request.isolation_level not in ISOLATION_LEVELS:
         raise InvalidRequest(f"unknown isolation level {request.isolation_level}")
-    timestamp = wanted.timestamp
+    timestamp = requested.timestamp
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
         raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
-    partition = context.node.led.find(topic, wanted.partition_index, wanted.current_leader_epoch)
+    partition = context.node.led.find(topic, requested.partition_index, requested.current_leader_epoch)
     # Without transactions, read_committed consumers see the same end offset as all others.
     end = partition.high_watermark if request.replica_id == CONSUMER else partition.log_end_offset
     if timestamp == LATEST:
         return Found(-1, end, partition.leader_epoch)
     if timestamp in (LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
         return NOTHING
-    image = context.node.image.topics_by_name[topic].partitions[wanted.partition_index]
+    image = context.node.image.topics_by_name[topic].partitions[requested.partition_index]
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
         return Found(-1, partition.log_start_offset, _leader_epoch_at(partition.log_start_offset, image))
     return await _find_record(partition, timestamp, end, image)

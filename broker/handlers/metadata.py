@@ -43,7 +43,7 @@ FIRST_VERSION_THAT_TAKES_IDS = 12
 #: A client's own timeout isn't in the request; most give up after 30 s and ask again.
 AUTO_CREATE_TIMEOUT_MS = 10_000
 #: Responses with at least this many partitions are cached. Smaller ones are cheap to encode, and would evict them.
-LEAST_PARTITIONS_TO_KEEP = 200
+MIN_PARTITIONS_TO_KEEP = 200
 
 Answer: TypeAlias = MetadataResponse | EncodedResponse
 
@@ -51,10 +51,10 @@ Answer: TypeAlias = MetadataResponse | EncodedResponse
 @handles(MetadataRequest)
 def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Coroutine[Any, Any, Answer]:
     """Describe all topics, or those requested by name or id. A newly created topic is usable immediately."""
-    wanted = request.topics
-    if wanted is None or (context.api_version == 0 and not wanted):
-        return context.node.encoded_answers.get(_key(request, context, None)) or _all_topics(request, context)
-    return _wanted_topics(request, wanted, context)
+    requested = request.topics
+    if requested is None or (context.api_version == 0 and not requested):
+        return context.node.encoded_responses.get(_key(request, context, None)) or _all_topics(request, context)
+    return _wanted_topics(request, requested, context)
 
 
 def _key(request: MetadataRequest, context: Context, topics: tuple[bytes, ...] | None) -> tuple[Any, ...]:
@@ -73,11 +73,11 @@ async def _all_topics(request: MetadataRequest, context: Context) -> Answer:
     return await _known_topics(request, context, list(context.node.image.topics.values()), is_all=True)
 
 
-async def _wanted_topics(request: MetadataRequest, wanted: list[MetadataRequestTopic], context: Context) -> Answer:
+async def _wanted_topics(request: MetadataRequest, requested: list[MetadataRequestTopic], context: Context) -> Answer:
     ids: dict[bytes, None] = {}
     names: dict[str, None] = {}
     has_nameless = False
-    async for topic in context.slicer.each(wanted):
+    async for topic in context.slicer.each(requested):
         if topic.topic_id != ZERO_UUID:
             ids[topic.topic_id] = None
         if topic.name is None:
@@ -88,7 +88,7 @@ async def _wanted_topics(request: MetadataRequest, wanted: list[MetadataRequestT
     if refusal is not ErrorCode.NONE:
         refused = [
             MetadataResponseTopic(error_code=refusal, name=topic.name or "", topic_id=topic.topic_id)
-            async for topic in context.slicer.each(wanted)
+            async for topic in context.slicer.each(requested)
         ]
         return MetadataResponse(error_code=refusal, topics=refused)
     if ids:
@@ -150,13 +150,13 @@ async def _known_topics(
     """Describe existing topics. A large response is encoded once, and shared between clients."""
     node, image = context.node, context.node.image
     # partitions without a leader are errors, and those are counted again in each answer
-    is_kept = sum(len(topic.partitions) for topic in topics) >= LEAST_PARTITIONS_TO_KEEP and all(
+    is_kept = sum(len(topic.partitions) for topic in topics) >= MIN_PARTITIONS_TO_KEEP and all(
         image.is_live(leader) for leader in image.led_counts
     )
     if not is_kept:
         return await _respond(request, context, await _entries(context, topics))
     key = _key(request, context, None if is_all else tuple(topic.id for topic in topics))
-    kept = node.encoded_answers.get(key)
+    kept = node.encoded_responses.get(key)
     if kept is not None:
         return kept
     index = image.applied_index
@@ -167,7 +167,7 @@ async def _known_topics(
         await node.slicer.run(codec(MetadataResponse, context.api_version).encode_in_steps(response, parts))
         encoded = EncodedResponse(b"".join(parts))
         if image.applied_index == index:
-            node.encoded_answers.keep(key, encoded)
+            node.encoded_responses.keep(key, encoded)
         return encoded
 
     # a request after a change must see that change, so work is shared only while the image is unchanged
@@ -242,12 +242,12 @@ def _entry(topic: TopicImage, placements: Placements) -> MetadataResponseTopic:
 async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     """Create topics and wait until they are usable, so that the first produce succeeds; returns the errors by name."""
     node = context.node
-    wanted = [
+    requested = [
         CreatableTopic(name=name, num_partitions=DEFAULT_COUNT, replication_factor=DEFAULT_COUNT)
         async for name in context.slicer.each(names)
         if not is_internal(name) and name != METADATA_LOG_NAME
     ]
-    commands, failed = await _plan(wanted, context)
+    commands, failed = await _plan(requested, context)
     outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.slicer)
     await node.proposer.others_have_applied()
     for command, outcome in zip(commands, outcomes, strict=True):
@@ -256,17 +256,17 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     return failed
 
 
-async def _plan(wanted: list[CreatableTopic], context: Context) -> tuple[list[CreateTopic], dict[str, ErrorCode]]:
+async def _plan(requested: list[CreatableTopic], context: Context) -> tuple[list[CreateTopic], dict[str, ErrorCode]]:
     """The commands that create the topics, and the errors for those that can't be created."""
     node = context.node
     try:
-        check_partition_total(wanted, node.settings)
+        check_partition_total(requested, node.settings)
     except KafkaError as error:
-        return [], dict.fromkeys((topic.name for topic in wanted), error.code)
+        return [], dict.fromkeys((topic.name for topic in requested), error.code)
     planner = TopicPlanner(node.image, node.settings)
     commands: list[CreateTopic] = []
     failed: dict[str, ErrorCode] = {}
-    async for topic in context.slicer.each(wanted):
+    async for topic in context.slicer.each(requested):
         try:
             commands.append(planner.plan(topic, new_topic_id()))
         except KafkaError as error:

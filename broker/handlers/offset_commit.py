@@ -50,11 +50,11 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
     owner = _owner(request, context)
     response = OffsetCommitResponse()
     accepted: list[_Accepted] = []
-    async for wanted in context.slicer.each(request.topics):
-        topic, unknown = _find_topic(wanted, context)
-        answered = OffsetCommitResponseTopic(name=wanted.name, topic_id=wanted.topic_id)
+    async for requested in context.slicer.each(request.topics):
+        topic, unknown = _find_topic(requested, context)
+        answered = OffsetCommitResponseTopic(name=requested.name, topic_id=requested.topic_id)
         response.topics.append(answered)
-        async for partition in context.slicer.each(wanted.partitions):
+        async for partition in context.slicer.each(requested.partitions):
             part = OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=unknown)
             answered.partitions.append(part)
             if topic is None:
@@ -111,12 +111,12 @@ def _check_member(request: OffsetCommitRequest, context: Context) -> None:
         raise IllegalGeneration(f"there is no group {request.group_id}, and so no generation {generation}")
 
 
-def _find_topic(wanted: OffsetCommitRequestTopic, context: Context) -> tuple[TopicImage | None, int]:
+def _find_topic(requested: OffsetCommitRequestTopic, context: Context) -> tuple[TopicImage | None, int]:
     """The topic, or None and an error code."""
     image = context.node.image
     if context.api_version >= FIRST_VERSION_WITH_IDS:
-        return image.topics.get(wanted.topic_id), ErrorCode.UNKNOWN_TOPIC_ID
-    return image.topics_by_name.get(wanted.name), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        return image.topics.get(requested.topic_id), ErrorCode.UNKNOWN_TOPIC_ID
+    return image.topics_by_name.get(requested.name), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def _refusal(partition: OffsetCommitRequestPartition, topic: TopicImage, node: Services) -> int:

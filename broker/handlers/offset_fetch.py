@@ -32,7 +32,7 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
     size = ResponseSize()
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
         groups = context.slicer.each(request.groups)
-        return OffsetFetchResponse(groups=[await _group(wanted, context, size) async for wanted in groups])
+        return OffsetFetchResponse(groups=[await _group(requested, context, size) async for requested in groups])
     return await _only_group(request, context, size)
 
 
@@ -53,19 +53,19 @@ async def _only_group(request: OffsetFetchRequest, context: Context, size: Respo
     return OffsetFetchResponse(topics=failed)
 
 
-async def _group(wanted: OffsetFetchRequestGroup, context: Context, size: ResponseSize) -> OffsetFetchResponseGroup:
-    answer = OffsetFetchResponseGroup(group_id=wanted.group_id)
+async def _group(requested: OffsetFetchRequestGroup, context: Context, size: ResponseSize) -> OffsetFetchResponseGroup:
+    response = OffsetFetchResponseGroup(group_id=requested.group_id)
     try:
         size.check()
-        offsets = context.node.groups().committed.of(wanted.group_id)
-        topics = _all_of(offsets, context) if wanted.topics is None else wanted.topics
+        offsets = context.node.groups().committed.of(requested.group_id)
+        topics = _all_of(offsets, context) if requested.topics is None else requested.topics
         async for topic in size.each(topics, context.slicer):
             answered = await _answered(topic, context, offsets)
             size.grow(len(answered.partitions), sum(len(part.metadata or "") for part in answered.partitions))
-            answer.topics.append(answered)
+            response.topics.append(answered)
     except KafkaError as error:
-        answer.topics, answer.error_code = [], error.code
-    return answer
+        response.topics, response.error_code = [], error.code
+    return response
 
 
 def _all_of(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchRequestTopics]:
@@ -79,14 +79,14 @@ def _all_of(offsets: OffsetsByTopic, context: Context) -> list[OffsetFetchReques
 
 
 async def _answered(
-    wanted: OffsetFetchRequestTopics,
+    requested: OffsetFetchRequestTopics,
     context: Context,
     offsets: OffsetsByTopic,
     error_code: int = ErrorCode.NONE,
 ) -> OffsetFetchResponseTopics:
-    name = wanted.name
+    name = requested.name
     if context.api_version >= FIRST_VERSION_WITH_IDS:
-        topic = context.node.image.topics.get(wanted.topic_id)
+        topic = context.node.image.topics.get(requested.topic_id)
         if topic is None:
             offsets, error_code = {}, ErrorCode.UNKNOWN_TOPIC_ID
         else:
@@ -94,10 +94,10 @@ async def _answered(
     held = offsets.get(name, {})
     return OffsetFetchResponseTopics(
         name=name,
-        topic_id=wanted.topic_id,
+        topic_id=requested.topic_id,
         partitions=[
             _partition(index, held.get(index, NOTHING), error_code)
-            async for index in context.slicer.each(wanted.partition_indexes)
+            async for index in context.slicer.each(requested.partition_indexes)
         ],
     )
 

@@ -26,7 +26,7 @@ async def offset_for_leader_epoch(
             OffsetForLeaderTopicResult(
                 topic=topic.topic,
                 partitions=[
-                    await _answer(topic.topic, wanted, context) async for wanted in slicer.each(topic.partitions)
+                    await _answer(topic.topic, requested, context) async for requested in slicer.each(topic.partitions)
                 ],
             )
             async for topic in slicer.each(request.topics)
@@ -34,15 +34,15 @@ async def offset_for_leader_epoch(
     )
 
 
-async def _answer(topic: str, wanted: OffsetForLeaderPartition, context: Context) -> EpochEndOffset:
-    answer = EpochEndOffset(partition=wanted.partition)
+async def _answer(topic: str, requested: OffsetForLeaderPartition, context: Context) -> EpochEndOffset:
+    response = EpochEndOffset(partition=requested.partition)
     try:
-        partition = context.node.led.find(topic, wanted.partition, wanted.current_leader_epoch)
-        chain = context.node.image.topics_by_name[topic].partitions[wanted.partition]
-        found = await end_of_epoch(partition, chain, wanted.leader_epoch)
+        partition = context.node.led.find(topic, requested.partition, requested.current_leader_epoch)
+        chain = context.node.image.topics_by_name[topic].partitions[requested.partition]
+        found = await end_of_epoch(partition, chain, requested.leader_epoch)
     except KafkaError as error:
-        answer.error_code = error.code
+        response.error_code = error.code
     else:
         if found is not None:
-            answer.leader_epoch, answer.end_offset = found
-    return answer
+            response.leader_epoch, response.end_offset = found
+    return response

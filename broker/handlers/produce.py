@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.produce_fast_path import RepeatedProduce, longest_wait_s
+from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath, longest_wait_s
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
-    NO_ANSWER,
+    NO_RESPONSE,
     PRODUCE_KEY,
     Route,
+    fast_path,
     handles,
     handles_long,
-    remembers,
 )
 from walrusmq.protocol.errors import (
     CorruptMessage,
@@ -45,7 +45,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import TransactionsNotSupported, codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.append_queue import Waiting
+from walrusmq.segments.append_queue import QueuedBatch
 from walrusmq.segments.preparation import RecordsRefused
 
 if TYPE_CHECKING:
@@ -75,21 +75,21 @@ WITHOUT_LOG_START = (
 @handles(ProduceRequest)
 def produce(request: ProduceRequest, context: Context) -> Any:
     """Append each batch whose partition this node leads. The others get an error."""
-    answer = ProduceAnswer(request.acks, context)
-    for _ in append_each(request, answer, context):
+    response = PendingProduce(request.acks, context)
+    for _ in append_each(request, response, context):
         pass
-    return answer.outcome(request.timeout_ms)
+    return response.outcome(request.timeout_ms)
 
 
 @handles_long(ProduceRequest)
 async def produce_in_turns(request: ProduceRequest, context: Context) -> Any:
     """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files."""
-    answer = ProduceAnswer(request.acks, context)
-    await context.slicer.run(append_each(request, answer, context))
-    return answer.outcome(request.timeout_ms)
+    response = PendingProduce(request.acks, context)
+    await context.slicer.run(append_each(request, response, context))
+    return response.outcome(request.timeout_ms)
 
 
-def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context) -> Steps[None]:
+def append_each(request: ProduceRequest, answer: PendingProduce, context: Context) -> Steps[None]:
     """Append the batches one by one, and put immediate refusals into the response."""
     topics = request.topic_data
     if len(topics) > 1 or (topics and len(topics[0].partition_data) > 1):
@@ -127,10 +127,10 @@ def append_each(request: ProduceRequest, answer: ProduceAnswer, context: Context
             yield
 
 
-@remembers(ProduceRequest)
-def repeated_produce(
+@fast_path(ProduceRequest)
+def produce_fast_path_of(
     request: ProduceRequest, frame: memoryview, context: Context, route: Route
-) -> RepeatedProduce | None:
+) -> ProduceFastPath | None:
     """Create the fast path for requests with the same prefix, when the second one arrives.
 
     None for a request that is decoded each time.
@@ -157,12 +157,12 @@ def repeated_produce(
             del kinds[next(iter(kinds))]
         kinds[kind] = None
         return None
-    repeated: RepeatedProduce = kinds[kind] or RepeatedProduce(request, partition, context, route, refusal)
+    repeated: ProduceFastPath = kinds[kind] or ProduceFastPath(request, partition, context, route, refusal)
     kinds[kind] = repeated
     return repeated if repeated.remember(frame, data.records) else None
 
 
-class ProduceAnswer:
+class PendingProduce:
     """The answer to one request. It is complete once each batch is acknowledged or refused."""
 
     __slots__ = (
@@ -182,7 +182,7 @@ class ProduceAnswer:
         self._acks = acks
         self._context = context
         self._appends = context.node.appends
-        self._waits: dict[int, tuple[PartitionProduceResponse, Waiting | None]] = {}
+        self._waits: dict[int, tuple[PartitionProduceResponse, QueuedBatch | None]] = {}
         self._details = 0
         self._has_moved = False
         """Whether another node has stored a batch."""
@@ -194,7 +194,7 @@ class ProduceAnswer:
         size = len(batch)
         done = partial(self._dequeued, partition, size, part)
         appended = self._appends.append(partition, batch, done, self._context.connection.sender)
-        if isinstance(appended, Waiting):
+        if isinstance(appended, QueuedBatch):
             self._waits[id(part)] = part, appended
         else:
             self._appended(partition, appended, size, part)
@@ -232,7 +232,7 @@ class ProduceAnswer:
             if any(waiting for _, waiting in self._waits.values()):
                 return deferred
             deferred.when_done(self._close_after_error)
-            return NO_ANSWER
+            return NO_RESPONSE
         node = self._context.node
         ends_s = node.clock.monotonic() + longest_wait_s(timeout_ms)
         self._bucket = node.deadlines.add(self, ends_s, self._time_out)
@@ -260,7 +260,7 @@ class ProduceAnswer:
         if queued is not None and self._waits and not any(waiting for _, waiting in self._waits.values()):
             self._deferred = Deferred()
             self._deferred.when_done(self._close_after_error)
-            queued.resolve(NO_ANSWER)
+            queued.resolve(NO_RESPONSE)
 
     def _appended(self, partition: Partition, appended: Appended, size: int, part: PartitionProduceResponse) -> None:
         part.base_offset, end_offset, part.log_append_time_ms, is_acknowledged = appended
@@ -371,7 +371,7 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
         if context.api_version >= FIRST_VERSION_WITH_LEADERS:
             add_leader_hints(response, context)
         return response if acks else CLOSE_CONNECTION
-    return response if acks else NO_ANSWER
+    return response if acks else NO_RESPONSE
 
 
 def add_leader_hints(response: ProduceResponse, context: Context) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_ANSWER, Route
+from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, Route
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import InvalidTimestamp, KafkaError, RequestTimedOut
 from walrusmq.protocol.messages.produce import (
@@ -40,13 +40,13 @@ _MARKS = (0x0123_4567_89AB_CDEF, 0x1123_4567_89AB_CDEF, 0x2123_4567_89AB_CDEF)
 #: The longest wait, whatever the client's timeout.
 MAX_WAIT_S = 3600.0
 #: In Kafka, the timeout covers replication, not the local disk. So a sync gets this long even if the timeout is 0.
-LEAST_WAIT_S = 1.0
+MIN_WAIT_S = 1.0
 
 Refusal = Callable[[TopicProduceData, Partition, KafkaError, int, Context], Any]
 """Makes the outcome of a request whose batch is refused."""
 
 
-class AnswerForm:
+class ResponseTemplate:
     """Builds the whole frame of a single-partition response in one call, for one API version."""
 
     __slots__ = ("after", "before", "pack", "size")
@@ -68,7 +68,7 @@ class AnswerForm:
         self.size = struct.calcsize(form) - struct.calcsize(">i")
 
 
-class RepeatedProduce:
+class ProduceFastPath:
     """A connection's recurring request for one partition, with the same acks and timeout."""
 
     __slots__ = (
@@ -109,7 +109,7 @@ class RepeatedProduce:
         self._acks = request.acks
         self._timeout_s = longest_wait_s(request.timeout_ms)
         self._topic = TopicProduceData(name=topic.name, topic_id=topic.topic_id)
-        self._form = AnswerForm(route, self._topic, partition.index) if request.acks else None
+        self._form = ResponseTemplate(route, self._topic, partition.index) if request.acks else None
         is_flexible = route.version in schema_of(ProduceRequest).flexible
         self._suffix_bytes = len(FLEXIBLE_SUFFIX) if is_flexible else 0
         self._size_at = _size_at(request, context, route)
@@ -174,8 +174,8 @@ class RepeatedProduce:
         metrics.bytes_appended += batch_end - batch_at
         form = self._form
         if form is None:
-            return NO_ANSWER
-        answer = form.pack(
+            return NO_RESPONSE
+        response = form.pack(
             form.size,
             self.correlation_id,
             form.before,
@@ -185,10 +185,10 @@ class RepeatedProduce:
             form.after,
         )
         if is_acknowledged:
-            return answer
+            return response
         context = self._context
         until_s = context.connection.last_request_at + self._timeout_s
-        unsynced = _Unsynced(answer, self._refused, context.node.deadlines, until_s)
+        unsynced = _Unsynced(response, self._refused, context.node.deadlines, until_s)
         partition.when_acknowledged(end_offset, unsynced.acknowledged)
         return unsynced.deferred
 
@@ -222,7 +222,7 @@ class _Unsynced:
 
 def longest_wait_s(timeout_ms: int) -> float:
     """How long a request with this timeout may wait."""
-    return min(max(timeout_ms / 1000, LEAST_WAIT_S), MAX_WAIT_S)
+    return min(max(timeout_ms / 1000, MIN_WAIT_S), MAX_WAIT_S)
 
 
 def _size_at(request: ProduceRequest, context: Context, route: Route) -> int:

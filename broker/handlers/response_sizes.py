@@ -13,12 +13,12 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 
 #: The limit on strings and bytes in a response: less than the 100 MB that librdkafka accepts by default
 #: (receive.message.max.bytes).
-MAX_ANSWER_BYTES = 1 << 26
+MAX_RESPONSE_BYTES = 1 << 26
 #: The limit on structs in a response: the configs of about 10,000 topics. Each uses about 300 bytes until encoded.
-MAX_ANSWER_STRUCTS = 1 << 19
+MAX_RESPONSE_STRUCTS = 1 << 19
 #: A node builds only one response at a time that exceeds either of these.
-LARGE_ANSWER_BYTES = 1 << 20
-LARGE_ANSWER_STRUCTS = 1 << 13
+LARGE_RESPONSE_BYTES = 1 << 20
+LARGE_RESPONSE_STRUCTS = 1 << 13
 
 T = TypeVar("T")
 
@@ -36,7 +36,7 @@ class ResponseSize:
         """Like `TimeSlicer.each`. Once the response is large, this also waits until no other large one is built."""
         async for thing in slicer.each(things):
             yield thing
-            if self._structs > LARGE_ANSWER_STRUCTS or self._size_bytes > LARGE_ANSWER_BYTES:
+            if self._structs > LARGE_RESPONSE_STRUCTS or self._size_bytes > LARGE_RESPONSE_BYTES:
                 await slicer.large_response.acquire()
 
     def grow(self, structs: int, size_bytes: int) -> None:
@@ -50,7 +50,7 @@ class ResponseSize:
 
     def check(self) -> None:
         """Raise InvalidRequest if the limit has already been hit, so that later items are skipped."""
-        if self._structs > MAX_ANSWER_STRUCTS or self._size_bytes > MAX_ANSWER_BYTES:
+        if self._structs > MAX_RESPONSE_STRUCTS or self._size_bytes > MAX_RESPONSE_BYTES:
             raise InvalidRequest(
-                f"a response is limited to {MAX_ANSWER_BYTES >> 20} MB and {MAX_ANSWER_STRUCTS} parts: ask for less"
+                f"a response is limited to {MAX_RESPONSE_BYTES >> 20} MB and {MAX_RESPONSE_STRUCTS} parts: ask for less"
             )

@@ -25,7 +25,7 @@ def sync_group(request: SyncGroupRequest, context: Context) -> SyncGroupResponse
         return SyncGroupResponse(error_code=error.code)
     if group is None:
         return SyncGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
-    answer = coordinator.waiting(SyncGroupResponse(error_code=ErrorCode.NOT_COORDINATOR))
-    group.sync(request, answer, coordinator.now_ms())
+    response = coordinator.waiting(SyncGroupResponse(error_code=ErrorCode.NOT_COORDINATOR))
+    group.sync(request, response, coordinator.now_ms())
     coordinator.act(group)
-    return answer
+    return response

@@ -51,7 +51,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.facts import OpenSegment, SealedSegment, place_of
+from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
 
 FIRST_SEGMENT_ID = 1
 FIRST_EPOCH = 0
@@ -183,14 +183,14 @@ def _first_epoch(image: ImageState, index: int, command: CreateTopic | CreatePar
 
 
 def _new_partitions(
-    image: ImageState, wanted: list[NewPartition], epoch: int, offset: int
+    image: ImageState, requested: list[NewPartition], epoch: int, offset: int
 ) -> Steps[list[PartitionImage]]:
-    if not wanted:
+    if not requested:
         raise InvalidPartitions("at least one partition is needed")
     # thousands of partitions share a few node sets, so each set is checked once
     places: dict[tuple[tuple[int, ...], tuple[int, ...]], _Place] = {}
     added = []
-    for each in wanted:
+    for each in requested:
         key = tuple(each.assigned), tuple(each.members)
         place = places.get(key)
         if place is None:
@@ -201,9 +201,9 @@ def _new_partitions(
 
 
 def _place(
-    image: ImageState, wanted: tuple[int, ...], wanted_members: tuple[int, ...], epoch: int, offset: int
+    image: ImageState, requested: tuple[int, ...], wanted_members: tuple[int, ...], epoch: int, offset: int
 ) -> _Place:
-    assigned = _node_set(image, wanted, "the assigned nodes")
+    assigned = _node_set(image, requested, "the assigned nodes")
     members = _node_set(image, wanted_members, "the members") if wanted_members else assigned
     if not set(members) <= set(assigned):
         raise InvalidReplicaAssignment(f"the members {members} aren't all among the assigned nodes {assigned}")

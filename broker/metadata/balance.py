@@ -86,27 +86,27 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
     excess = {node: count - shares[node] for node, count in led.items() if count > shares[node]}
     room = {node: shares[node] - count for node, count in led.items() if count < shares[node]}
     moves: list[Move] = []
-    for least_gap in (2, 1):  # prefer moves that also balance their own topic
+    for min_gap in (2, 1):  # prefer moves that also balance their own topic
         for topic_id, leaders in topics:
             yield
             if not room:
                 return moves
-            moves += _moves_of(topic_id, leaders, excess, room, least_gap)
+            moves += _moves_of(topic_id, leaders, excess, room, min_gap)
     assert not room, "a node above its overall share is above its share of some topic"
     return moves
 
 
 def _moves_of(
-    topic_id: bytes, leaders: Leaders, excess: dict[int, int], room: dict[int, int], least_gap: int
+    topic_id: bytes, leaders: Leaders, excess: dict[int, int], room: dict[int, int], min_gap: int
 ) -> list[Move]:
-    """Moves of one topic's partitions, each to a node that leads at least ``least_gap`` fewer of them."""
+    """Moves of one topic's partitions, each to a node that leads at least ``min_gap`` fewer of them."""
     moves = []
     counts = Counter(leaders)
     for partition, leader in enumerate(leaders):
         if leader not in excess or not room:
             continue
         taker = min(room, key=lambda node: (counts[node], -room[node], node))
-        if counts[leader] - counts[taker] < least_gap:
+        if counts[leader] - counts[taker] < min_gap:
             continue
         moves.append(Move(topic_id, partition, taker))
         leaders[partition] = taker

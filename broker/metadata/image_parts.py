@@ -8,7 +8,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, RolloverReason, RolloverSegment
-from walrusmq.segments.facts import OpenSegment, SealedSegment
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
 """These raise the epoch even if the leader stays, so that clients notice that the data beyond the seal is gone."""

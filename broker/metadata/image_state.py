@@ -103,5 +103,5 @@ class ImageState:
 
     def share(self, numbers: Iterable[int]) -> tuple[int, ...]:
         """Intern a tuple of node ids: even 20,000 partitions have only a few distinct ones."""
-        wanted = tuple(numbers)
-        return self._shared.setdefault(wanted, wanted)
+        requested = tuple(numbers)
+        return self._shared.setdefault(requested, requested)

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicIm
 from walrusmq.broker.settings.topic_configs import COMPACT
 from walrusmq.broker.settings.value_types import Boolean
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
-from walrusmq.segments.facts import SealedSegment
+from walrusmq.segments.segment import SealedSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
@@ -38,8 +38,8 @@ def places_of_new_topic(
         raise InvalidReplicationFactor(
             f"Unable to replicate the partition {replicas} time(s): WalrusMQ doesn't replicate partitions yet."
         )
-    least = min(led_counts[node] for node in ring)
-    starts = [place for place, node in enumerate(ring) if led_counts[node] == least]
+    minimum = min(led_counts[node] for node in ring)
+    starts = [place for place, node in enumerate(ring) if led_counts[node] == minimum]
     placed = _placed(ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], replicas, range(partitions))
     led_counts.update(nodes[0] for nodes in placed)
     return placed
@@ -111,16 +111,16 @@ def _takers(image: ClusterImage) -> list[int]:
 
 
 def takers_of_segment(
-    image: ClusterImage, topic: TopicImage, partition: PartitionImage, facts: SealedSegment
+    image: ClusterImage, topic: TopicImage, partition: PartitionImage, segment: SealedSegment
 ) -> list[int]:
     """The live nodes that could receive a sealed segment, best first.
 
     They take turns, segment by segment. A compacted topic's segments go only to its leader, which needs them all.
     """
-    ring = [node.id for node in image.live_nodes if node.id not in facts.members]
+    ring = [node.id for node in image.live_nodes if node.id not in segment.members]
     if COMPACT in topic.configs.get("cleanup.policy", ""):
         return [node_id for node_id in ring if node_id == partition.open.leader]
-    start = facts.id % len(ring) if ring else 0
+    start = segment.id % len(ring) if ring else 0
     return ring[start:] + ring[:start]
 
 

@@ -18,7 +18,7 @@ from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, Strin
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.facts import OpenSegment, SealedSegment
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 5
 """Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors."""
@@ -247,8 +247,8 @@ def _saved_topic(topic: TopicImage) -> SavedTopic:
 
 def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) -> Steps[TopicImage]:
     def share(numbers: list[int]) -> tuple[int, ...]:
-        wanted = tuple(numbers)
-        return shared.setdefault(wanted, wanted)
+        requested = tuple(numbers)
+        return shared.setdefault(requested, requested)
 
     partitions = []
     saved.partitions.reverse()

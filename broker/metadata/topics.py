@@ -122,21 +122,21 @@ class TopicPlanner:
         self._led_counts = image.led_counts.copy()
         self._names_by_metric_name: dict[str, str] | None = None
 
-    def plan(self, wanted: CreatableTopic, topic_id: bytes) -> CreateTopic:
+    def plan(self, requested: CreatableTopic, topic_id: bytes) -> CreateTopic:
         """The command that creates the topic.
 
         Raises InvalidTopic, InvalidRequest, TopicAlreadyExists, InvalidConfig, InvalidReplicationFactor,
         InvalidPartitions or InvalidReplicaAssignment, in the order in which Kafka checks them.
         """
-        self._check_name(wanted.name)
-        configs = _checked_configs(wanted.configs, self._settings)
-        assigned = self._assigned_by_hand(wanted) if wanted.assignments else self._placed(wanted, topic_id)
+        self._check_name(requested.name)
+        configs = _checked_configs(requested.configs, self._settings)
+        assigned = self._assigned_by_hand(requested) if requested.assignments else self._placed(requested, topic_id)
         return CreateTopic(
             topic_id=topic_id,
-            name=wanted.name,
+            name=requested.name,
             partitions=[NewPartition(assigned=nodes) for nodes in assigned],
             configs=configs,
-            leader_epoch=self._image.first_epochs.of(wanted.name),
+            leader_epoch=self._image.first_epochs.of(requested.name),
         )
 
     def _check_name(self, name: str) -> None:
@@ -156,29 +156,29 @@ class TopicPlanner:
             self._names_by_metric_name = {_metric_name(other): other for other in self._image.topics_by_name}
         return self._names_by_metric_name.get(_metric_name(name))
 
-    def _placed(self, wanted: CreatableTopic, topic_id: bytes) -> list[list[int]]:
+    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> list[list[int]]:
         """Each partition's nodes."""
-        replicas = wanted.replication_factor
+        replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
             replicas = self._settings.default_replication_factor
         elif replicas < 1:
             raise InvalidReplicationFactor("Replication factor must be larger than 0, or -1 to use the default value.")
-        partitions = wanted.num_partitions
+        partitions = requested.num_partitions
         if partitions == DEFAULT_COUNT:
             partitions = self._settings.num_partitions
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
         return places_of_new_topic(self._image, self._led_counts, topic_id, replicas, partitions)
 
-    def _assigned_by_hand(self, wanted: CreatableTopic) -> list[list[int]]:
-        if wanted.replication_factor != DEFAULT_COUNT:
+    def _assigned_by_hand(self, requested: CreatableTopic) -> list[list[int]]:
+        if requested.replication_factor != DEFAULT_COUNT:
             raise InvalidRequest(
                 "A manual partition assignment was specified, but replication factor was not set to -1."
             )
-        if wanted.num_partitions != DEFAULT_COUNT:
+        if requested.num_partitions != DEFAULT_COUNT:
             raise InvalidRequest("A manual partition assignment was specified, but numPartitions was not set to -1.")
         by_index: dict[int, list[int]] = {}
-        for assignment in wanted.assignments:
+        for assignment in requested.assignments:
             if assignment.partition_index in by_index:
                 raise InvalidReplicaAssignment(f"partition {assignment.partition_index} is assigned twice")
             by_index[assignment.partition_index] = checked_nodes(

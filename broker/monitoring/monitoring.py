@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
 from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
-from walrusmq.broker.monitoring.node_metrics import Census
+from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.server.tracing import Tracer
-    from walrusmq.runtime.life import Life
+    from walrusmq.runtime.lifecycle import Lifecycle
 
 
 class Monitoring:
@@ -40,7 +40,7 @@ class Monitoring:
     def __init__(
         self,
         services: Services,
-        life: Life,
+        lifecycle: Lifecycle,
         leases: Leases,
         listener: Listener,
         dispatcher: Dispatcher,
@@ -50,11 +50,11 @@ class Monitoring:
     ) -> None:
         """``coordinator`` and ``gateway`` return None while the node has none."""
         self._services = services
-        self._life = life
+        self._lifecycle = lifecycle
         self._listener = listener
         self._dispatcher = dispatcher
         self._coordinator = coordinator
-        self.readiness = Readiness(services.me, life, services.store, services.proposer, leases)
+        self.readiness = Readiness(services.me, lifecycle, services.store, services.proposer, leases)
         self.loop_lag = LoopLag()
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
@@ -64,7 +64,7 @@ class Monitoring:
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         self._http: HttpServer | None = None
-        self._census: Census | None = None
+        self._totals: ScrapeTotals | None = None
         self._overview: OverviewPages | None = None
         self._slow_request_ms = -1
 
@@ -86,7 +86,7 @@ class Monitoring:
 
     async def stop(self) -> None:
         """Stop measuring, and close the port."""
-        if self._census is not None:
+        if self._totals is not None:
             self._tracer.stop_sampling()
         if self._http is not None:
             await self._http.stop()
@@ -118,12 +118,12 @@ class Monitoring:
 
     async def _before_scrape(self) -> None:
         """Start the costly measurements on the first scrape, so that a node that is never scraped avoids them."""
-        if self._life.is_stopping:
+        if self._lifecycle.is_stopping:
             return
-        if self._census is None:
-            self._census = Census(self._services, self._coordinator)
+        if self._totals is None:
+            self._totals = ScrapeTotals(self._services, self._coordinator)
             self._tracer.start_sampling()
-        await self._services.slicer.run(self._census.take())
+        await self._services.slicer.run(self._totals.take())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
         if self._overview is None:

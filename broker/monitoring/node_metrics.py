@@ -103,7 +103,7 @@ def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> 
     metrics.provide(catalogue.RAFT_MESSAGES_DROPPED, lambda: by_one_label(counters.raft_messages_dropped))
 
 
-class Census:
+class ScrapeTotals:
     """The metrics that need a pass over all segments or groups. They are collected in slices before each scrape."""
 
     def __init__(self, node: Services, coordinator: Callable[[], GroupCoordinator | None]) -> None:
@@ -143,17 +143,17 @@ class Census:
         segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
             in_cluster["open" if chain.open.leader in live else "unavailable"] += 1
-            for facts in chain.sealed:
-                in_cluster["unavailable" if live.isdisjoint(facts.members) else "sealed"] += 1
-                if me in facts.members:
+            for details in chain.sealed:
+                in_cluster["unavailable" if live.isdisjoint(details.members) else "sealed"] += 1
+                if me in details.members:
                     segments["sealed"] += 1
-                    entries["sealed"] += facts.end_offset - facts.first_offset
-                    size_bytes["sealed"] += facts.size_bytes
+                    entries["sealed"] += details.end_offset - details.first_offset
+                    size_bytes["sealed"] += details.size_bytes
             yield
         segments["open"] = image.led_counts[me]
         for partition in led:
             led.traffic.count(partition)
-            entries["open"] += partition.high_watermark - partition.log.facts.first_offset
+            entries["open"] += partition.high_watermark - partition.log.segment.first_offset
             size_bytes["open"] += partition.log.position
             yield
         self._in_cluster, self._segments, self._entries, self._bytes = in_cluster, segments, entries, size_bytes

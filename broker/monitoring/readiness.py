@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.leases import Leases
-    from walrusmq.runtime.life import Life
+    from walrusmq.runtime.lifecycle import Lifecycle
     from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
@@ -20,16 +20,18 @@ MAX_REASONS = 20
 class Readiness:
     """Looks at the node's parts each time it is asked, and keeps no state."""
 
-    def __init__(self, me: Identity, life: Life, store: SegmentStore, proposer: Proposer, leases: Leases) -> None:
+    def __init__(
+        self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases
+    ) -> None:
         self._me = me
-        self._life = life
+        self._lifecycle = lifecycle
         self._store = store
         self._proposer = proposer
         self._leases = leases
 
     def reasons(self) -> list[str]:
         """The reasons why clients can't be served, one line each. Empty if the node is ready."""
-        if not self._life.is_serving:
+        if not self._lifecycle.is_serving:
             return [self._why_not_serving()]
         problems = self._store.write_failures()[:MAX_REASONS]
         if self._proposer.log.is_disk_failing:
@@ -47,11 +49,11 @@ class Readiness:
         return [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
 
     def _why_not_serving(self) -> str:
-        life = self._life
-        if isinstance(life.failure, RemovedFromCluster):
-            return str(life.failure)
-        if life.failure is not None:
-            return f"the metadata log can't be applied: {life.failure}"
-        if life.is_withdrawn:
+        lifecycle = self._lifecycle
+        if isinstance(lifecycle.failure, RemovedFromCluster):
+            return str(lifecycle.failure)
+        if lifecycle.failure is not None:
+            return f"the metadata log can't be applied: {lifecycle.failure}"
+        if lifecycle.is_withdrawn:
             return str(RemovedFromCluster(self._me.node_id))
-        return "stopping" if life.is_stopping else "starting"
+        return "stopping" if lifecycle.is_stopping else "starting"

@@ -21,12 +21,12 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.own_activity import OwnActivity
 
-PATIENCE_MS = 900
+TIMEOUT_MS = 900
 """A node that takes longer to respond counts as silent. Its previous report stays in use."""
 
 
@@ -51,7 +51,7 @@ class ClusterActivity:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         image: ClusterImage,
         own: OwnActivity,
         send_request: SendRequest,
@@ -71,40 +71,42 @@ class ClusterActivity:
     async def refresh(self) -> dict[bytes, list[int]]:
         """Ask all nodes. Returns the partitions that have changed since the last time: indexes by topic id."""
         ids = [node.id for node in self._image.live_nodes]
-        answers = dict(zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True))
-        self.silent = {node_id: answer for node_id, answer in answers.items() if isinstance(answer, str)}
+        responses = dict(zip(ids, await asyncio.gather(*map(self._describe, ids)), strict=True))
+        self.silent = {node_id: response for node_id, response in responses.items() if isinstance(response, str)}
         self.nodes = {
-            node_id: told for node_id in ids if (told := self._latest_report(node_id, answers[node_id])) is not None
+            node_id: reported
+            for node_id in ids
+            if (reported := self._latest_report(node_id, responses[node_id])) is not None
         }
         for topic_id in self._ends.keys() - self._image.topics.keys():
             del self._ends[topic_id]
         changed: dict[bytes, list[int]] = {}
-        for answer in answers.values():
-            if isinstance(answer, DescribeActivityResponse):
-                self._take(answer, changed)
+        for response in responses.values():
+            if isinstance(response, DescribeActivityResponse):
+                self._take(response, changed)
         return changed
 
     def end_of(self, topic: TopicImage, index: int) -> OpenEnd:
         """A partition's end. Until its leader has reported, this is the start of its open segment."""
         opened = topic.partitions[index].open
-        told = self._ends.get(topic.id, {}).get(index)
-        if told is not None and told.segment_id == opened.id:
-            return told
+        reported = self._ends.get(topic.id, {}).get(index)
+        if reported is not None and reported.segment_id == opened.id:
+            return reported
         return OpenEnd(opened.id, opened.first_offset, 0)
 
     def high_watermark(self, topic: TopicImage, index: int) -> int:
         """The end of a partition. It doesn't go back if the leader knows of a rollover before this node does."""
         first_offset = topic.partitions[index].open.first_offset
-        told = self._ends.get(topic.id, {}).get(index)
-        return first_offset if told is None else max(first_offset, told.high_watermark)
+        reported = self._ends.get(topic.id, {}).get(index)
+        return first_offset if reported is None else max(first_offset, reported.high_watermark)
 
     def _latest_report(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
         return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
     def _take(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:
-        told, topics, ends = answer.partitions, self._image.topics, self._ends
-        columns = zip(told.segment_ids, told.high_watermarks, told.open_bytes, strict=True)
-        for topic_id, index, end in zip(told.topic_ids, told.indexes, columns, strict=True):
+        reported, topics, ends = answer.partitions, self._image.topics, self._ends
+        columns = zip(reported.segment_ids, reported.high_watermarks, reported.open_bytes, strict=True)
+        for topic_id, index, end in zip(reported.topic_ids, reported.indexes, columns, strict=True):
             of_topic = ends.get(topic_id)
             if of_topic is None:
                 if topic_id not in topics:
@@ -118,8 +120,8 @@ class ClusterActivity:
     def groups(self) -> Iterator[GroupActivity]:
         """All groups of the cluster."""
         seen: set[str] = set()
-        for told in self.nodes.values():
-            for group in told.groups:
+        for reported in self.nodes.values():
+            for group in reported.groups:
                 if group.group_id not in seen:  # for a moment two nodes may coordinate it
                     seen.add(group.group_id)
                     yield group
@@ -136,16 +138,16 @@ class ClusterActivity:
             if topic is None:
                 continue
             partition = topic.partitions[place.partition]
-            facts = sealed_at(partition, place.offset)
-            if facts is not None and facts.max_timestamp != UNKNOWN_TIME:
-                times[place] = facts.max_timestamp
-            holder = (facts or partition.open).members[0]
+            details = sealed_at(partition, place.offset)
+            if details is not None and details.max_timestamp != UNKNOWN_TIME:
+                times[place] = details.max_timestamp
+            holder = (details or partition.open).members[0]
             if self._image.is_live(holder):
                 by_holder.setdefault(holder, []).append(place)
-        answers = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))
+        responses = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))
         return times | {
             place: timestamp
-            for asked, timestamps in zip(by_holder.values(), answers, strict=True)
+            for asked, timestamps in zip(by_holder.values(), responses, strict=True)
             for place, timestamp in zip(asked, timestamps, strict=False)
             if timestamp != UNKNOWN_TIME
         }
@@ -158,7 +160,7 @@ class ClusterActivity:
             response = await self._own.record_times(request)
         else:
             try:
-                response = await self._send_request(holder, request, PATIENCE_MS)
+                response = await self._send_request(holder, request, TIMEOUT_MS)
             except TransportError:
                 return []
         return response.timestamps
@@ -167,7 +169,9 @@ class ClusterActivity:
         if node_id == self._me.node_id:
             return await self._own.describe()
         try:
-            answer: DescribeActivityResponse = await self._send_request(node_id, DescribeActivityRequest(), PATIENCE_MS)
+            response: DescribeActivityResponse = await self._send_request(
+                node_id, DescribeActivityRequest(), TIMEOUT_MS
+            )
         except TransportError as error:
             return str(error)
-        return answer if not answer.error_code else str(answer.error_message)
+        return response if not response.error_code else str(response.error_message)

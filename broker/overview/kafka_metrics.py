@@ -49,7 +49,7 @@ class KafkaMetrics:
             for address in advertised_addresses(node):
                 self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await slicer.run(self._add_all())
-        self._left_out["groups"] = sum(told.groups_left_out for told in self._activity.nodes.values())
+        self._left_out["groups"] = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         for kind, count in self._left_out.items():
             self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
         return "".join(
@@ -73,11 +73,11 @@ class KafkaMetrics:
     def _add(self, metric: Metric, labels: str, value: object) -> None:
         self._samples[metric].append(f"{metric.name}{{{labels}}} {value}\n" if labels else f"{metric.name} {value}\n")
 
-    def _take_room(self, kind: str, wanted: int) -> int:
+    def _take_room(self, kind: str, requested: int) -> int:
         """Reserve series for these partitions, and return how many fit."""
-        given = min(wanted, self._room[kind])
+        given = min(requested, self._room[kind])
         self._room[kind] -= given
-        self._left_out[kind] += wanted - given
+        self._left_out[kind] += requested - given
         return given
 
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
@@ -121,8 +121,8 @@ class KafkaMetrics:
             sums[2] += size_bytes
 
         for index, partition in enumerate(topic.partitions):
-            for facts in partition.sealed:
-                add("sealed", facts.members, facts.end_offset - facts.first_offset, facts.size_bytes)
+            for details in partition.sealed:
+                add("sealed", details.members, details.end_offset - details.first_offset, details.size_bytes)
             end = self._activity.end_of(topic, index)
             add("open", partition.open.members, end.high_watermark - partition.open.first_offset, end.size_bytes)
             yield

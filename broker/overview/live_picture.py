@@ -29,7 +29,7 @@ from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.cluster_activity import ClusterActivity
@@ -57,7 +57,7 @@ class LivePicture:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         image: ClusterImage,
         settings: Settings,
         activity: ClusterActivity,
@@ -185,14 +185,14 @@ class LivePicture:
             if topic is not None:
                 shown = topic_json(topic, self._activity, self._settings)
                 topics.append(f"{json.dumps(topic.name)}:{json.dumps(shown, separators=(',', ':'))}")
-        facts = self._facts() | {
+        details = self._facts() | {
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
             "bootstrap": client_address(self._image, self._me.node_id),
             "groups": self._groups,
             "topicsLeftOut": len(self._image.topics) - len(self._shown),
         }
-        return _event("picture", f'{json.dumps(facts, separators=(",", ":"))[:-1]},"topics":{{{",".join(topics)}}}}}')
+        return _event("picture", f'{json.dumps(details, separators=(",", ":"))[:-1]},"topics":{{{",".join(topics)}}}}}')
 
     def _facts(self) -> Json:
         """The small values, which are sent every time."""
@@ -206,24 +206,24 @@ class LivePicture:
         }
 
     def _node(self, node_id: int, controller: int) -> Json:
-        node, told = self._image.nodes[node_id], self._activity.nodes.get(node_id)
+        node, reported = self._image.nodes[node_id], self._activity.nodes.get(node_id)
         state = "down" if not node.is_live else "silent" if node_id in self._activity.silent else "live"
         if state == "live" and is_draining(self._image, node_id):
             state = "draining"
-        facts = {"id": node_id, "state": state, "controller": node_id == controller, "version": node.software_version}
-        if told is not None:
-            facts |= {
-                "received": told.bytes_received,
-                "sent": told.bytes_sent,
-                "connections": told.connections,
-                "disk": [told.free_disk_bytes, told.total_disk_bytes],
+        details = {"id": node_id, "state": state, "controller": node_id == controller, "version": node.software_version}
+        if reported is not None:
+            details |= {
+                "received": reported.bytes_received,
+                "sent": reported.bytes_sent,
+                "connections": reported.connections,
+                "disk": [reported.free_disk_bytes, reported.total_disk_bytes],
             }
-        return facts
+        return details
 
     def _changed_groups(self) -> Json:
         """The groups that are new or have changed since the last call; None for those that have gone."""
         groups: dict[str, Json] = {}
-        self._groups_left_out = sum(told.groups_left_out for told in self._activity.nodes.values())
+        self._groups_left_out = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         for group in self._activity.groups():
             if len(groups) == MAX_GROUPS:
                 self._groups_left_out += 1

@@ -112,7 +112,7 @@ def _add_partitions(columns: LedPartitions, partitions: Topic) -> None:
     for partition in partitions.values():
         columns.topic_ids.append(partition.topic_id)
         columns.indexes.append(partition.index)
-        columns.segment_ids.append(partition.log.facts.id)
+        columns.segment_ids.append(partition.log.segment.id)
         columns.high_watermarks.append(partition.high_watermark)
         columns.open_bytes.append(partition.log.position)
 

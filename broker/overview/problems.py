@@ -28,20 +28,20 @@ def problems(image: ClusterImage, activity: ClusterActivity, controller: int) ->
         if not node.is_live:
             found.append(f"Node {node.id} is down: {_what_waits_for(image, node.id)}. Start it again.")
     found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
-    for node_id, told in activity.nodes.items():
-        if told.problems and told.free_disk_bytes < FULL_BYTES:
+    for node_id, reported in activity.nodes.items():
+        if reported.problems and reported.free_disk_bytes < FULL_BYTES:
             found.append(f"The disk of node {node_id} is full. Make room, and writes resume by themselves.")
-        found += _first_few([f"Node {node_id}: {each}" for each in told.problems])
+        found += _first_few([f"Node {node_id}: {each}" for each in reported.problems])
     return found
 
 
 def warnings(activity: ClusterActivity, lags: list[Lag]) -> list[str]:
     """Problems that need attention, but don't affect clients."""
     found = []
-    for node_id, told in activity.nodes.items():
-        if told.free_disk_bytes < LITTLE_FREE_BYTES:
-            found.append(f"Node {node_id} has only {told.free_disk_bytes >> 20} MB of free disk left.")
-        found += [f"Node {node_id}: {each}" for each in told.warnings]
+    for node_id, reported in activity.nodes.items():
+        if reported.free_disk_bytes < LITTLE_FREE_BYTES:
+            found.append(f"Node {node_id} has only {reported.free_disk_bytes >> 20} MB of free disk left.")
+        found += [f"Node {node_id}: {each}" for each in reported.warnings]
     behind = sorted((lag for lag in lags if lag.seconds >= BEHIND_S), key=lambda lag: (not lag.members, -lag.seconds))
     return found + _first_few([f"Group {lag}" for lag in behind])
 

@@ -14,14 +14,14 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.metadata.image_parts import PartitionImage
     from walrusmq.runtime.files import Files
-    from walrusmq.segments.facts import SealedSegment
     from walrusmq.segments.partition import Partition
+    from walrusmq.segments.segment import SealedSegment
     from walrusmq.segments.store import SegmentStore
 
 
@@ -39,13 +39,13 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
         topic = node.image.topics.get(topic_id)
         if topic is not None and 0 <= index < len(topic.partitions):
             offset = max(offset, topic.partitions[index].log_start_offset)
-            facts = sealed_at(topic.partitions[index], offset)
-            is_here = facts is None or node.store.holds(facts)
+            details = sealed_at(topic.partitions[index], offset)
+            is_here = details is None or node.store.holds(details)
             if is_here and (partition := node.led.get(topic_id, index)) is not None:
                 timestamp = _time_in_led(partition, offset, node.store.files)
-            elif is_here and facts is not None and held_reads < MAX_HELD_READS:
+            elif is_here and details is not None and held_reads < MAX_HELD_READS:
                 held_reads += 1
-                timestamp = await _time_in_held(HeldSegment(topic.name, topic_id, index, facts), offset, node.store)
+                timestamp = await _time_in_held(LocalSegment(topic.name, topic_id, index, details), offset, node.store)
         response.timestamps.append(timestamp)
     return response
 
@@ -56,10 +56,10 @@ def sealed_at(partition: PartitionImage, offset: int) -> SealedSegment | None:
     return partition.sealed[place] if place < len(partition.sealed) else None
 
 
-async def _time_in_held(held: HeldSegment, offset: int, store: SegmentStore) -> int:
+async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) -> int:
     try:
-        stretch = await store.read_held(held, max(offset, held.facts.first_offset), 1)
-        return parse_header(stretch.records).max_timestamp
+        batch_range = await store.read_held(held, max(offset, held.segment.first_offset), 1)
+        return parse_header(batch_range.records).max_timestamp
     except (KafkaError, OSError):
         return UNKNOWN_TIME
 

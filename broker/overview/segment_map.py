@@ -45,18 +45,18 @@ def chain_json(partition: PartitionImage, end: OpenEnd) -> Json:
     high watermark and bytes. ``gaps`` are the ranges of offsets that lie in no segment.
     """
     older: dict[int, list[int]] = {}
-    for facts in partition.sealed[:-MAX_SEALED_SHOWN]:
-        sums = older.setdefault(facts.members[0], [0, 0, 0])
+    for details in partition.sealed[:-MAX_SEALED_SHOWN]:
+        sums = older.setdefault(details.members[0], [0, 0, 0])
         sums[0] += 1
-        sums[1] += facts.end_offset - facts.first_offset
-        sums[2] += facts.size_bytes
+        sums[1] += details.end_offset - details.first_offset
+        sums[2] += details.size_bytes
     opened = partition.open
     return {
         "start": partition.log_start_offset,
         "older": [[holder, *sums] for holder, sums in older.items()],
         "sealed": [
-            [facts.id, facts.members[0], facts.first_offset, facts.end_offset, facts.size_bytes]
-            for facts in partition.sealed[-MAX_SEALED_SHOWN:]
+            [details.id, details.members[0], details.first_offset, details.end_offset, details.size_bytes]
+            for details in partition.sealed[-MAX_SEALED_SHOWN:]
         ],
         "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes],
         "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),

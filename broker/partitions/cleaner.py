@@ -88,8 +88,8 @@ class Cleaner:
         async with self._is_at_work:
             self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
             self._waiting = {each for each in self._waiting if not each.is_gone}
-            if wanted := list(self._compacted()):
-                await self._compact(wanted)
+            if requested := list(self._compacted()):
+                await self._compact(requested)
 
     def _compacted(self) -> Iterator[tuple[Partition, Compaction]]:
         """The partitions of compacted topics, except those that failed recently."""
@@ -103,8 +103,8 @@ class Cleaner:
 
     def _is_whole(self, partition: Partition) -> bool:
         """Whether all sealed segments are here. If not, other nodes send theirs (see `colocation`)."""
-        elsewhere = [facts for facts in partition.chain.sealed if not self._store.holds(facts)]
-        down = {node for facts in elsewhere for node in facts.members if not self._image.is_live(node)}
+        elsewhere = [segment for segment in partition.chain.sealed if not self._store.holds(segment)]
+        down = {node for segment in elsewhere for node in segment.members if not self._image.is_live(node)}
         if not down:
             self._waiting.discard(partition)
         elif partition not in self._waiting:
@@ -116,12 +116,12 @@ class Cleaner:
             )
         return not elsewhere
 
-    async def _compact(self, wanted: list[tuple[Partition, Compaction]]) -> None:
+    async def _compact(self, requested: list[tuple[Partition, Compaction]]) -> None:
         rounds = self._loaded_rounds()
         rounds.forget_closed()
         due = [
             each
-            for partition, rules in wanted
+            for partition, rules in requested
             if (each := await self._tried(partition, rounds.due(partition, rules))) is not None
         ]
         for each in sorted(due, key=lambda each: each.plan.dirty_share, reverse=True):

@@ -15,10 +15,10 @@ from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
     from walrusmq.broker.partitions.segment_copies import SegmentCopies
@@ -37,7 +37,7 @@ class Colocation:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         settings: Settings,
         image: ClusterImage,
         slicer: TimeSlicer,
@@ -82,14 +82,14 @@ class Colocation:
     async def _send(self, topic: TopicImage, index: int, partition: PartitionImage) -> None:
         """Send this node's segments to the leader. Failures are retried at the next check."""
         me = self._me.node_id
-        for facts in [facts for facts in partition.sealed if me in facts.members]:
+        for segment in [segment for segment in partition.sealed if me in segment.members]:
             leader = partition.open.leader
             if leader == me or not self._image.is_live(leader):
                 return
             try:
-                await self._copies().move(HeldSegment(topic.name, topic.id, index, facts), me, leader)
+                await self._copies().move(LocalSegment(topic.name, topic.id, index, segment), me, leader)
             except (KafkaError, TransportError, OSError) as error:
-                problem = f"can't send segment {facts.id} of {topic.name}-{index} to node {leader} yet: {error}"
+                problem = f"can't send segment {segment.id} of {topic.name}-{index} to node {leader} yet: {error}"
                 if problem != self._problem:
                     logger.warning("%s", problem)
                 self._problem = problem

@@ -22,10 +22,10 @@ from walrusmq.segments.compacted_files import (
     write_cleaned_offset,
 )
 from walrusmq.segments.compaction import DEFAULT_MAX_KEYS, CleaningPlan, CompactionRules, NewestOffsets, plan_cleaning
-from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log_config import FOREVER
+from walrusmq.segments.segment import SealedSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
@@ -129,10 +129,10 @@ class CompactionRounds:
         try:
             await self._read(partition, due.plan.dirty, partial(files.note, due.plan.dirty, due.cleaned_offset, newest))
             segments = list(partition.chain.sealed)
-            for facts in segments:
-                if facts.first_offset < newest.end_offset:
+            for segment in segments:
+                if segment.first_offset < newest.end_offset:
                     # keep the last segment, or readers would find nothing before an empty open segment
-                    await self._compact(partition, files, facts, newest, may_leave=facts is not segments[-1])
+                    await self._compact(partition, files, segment, newest, may_leave=segment is not segments[-1])
         except _SegmentsGone:
             return
         self._cleaned_offsets[partition] = cleaned_offset = max(newest.end_offset, due.cleaned_offset)
@@ -174,7 +174,7 @@ class CompactionRounds:
         self,
         partition: Partition,
         files: CompactedFiles,
-        facts: SealedSegment,
+        segment: SealedSegment,
         newest: NewestOffsets,
         *,
         may_leave: bool,
@@ -183,10 +183,10 @@ class CompactionRounds:
         if partition.is_gone:
             raise _SegmentsGone
         # a generation with an unknown outcome may still take effect, so its number isn't reused
-        key = partition, facts.id
-        generation = self._generations[key] = max(self._generations.get(key, 0), facts.generation) + 1
-        work = partial(files.compact, facts, newest, generation, may_leave=may_leave)
-        compacted = await self._read(partition, [facts], work)
+        key = partition, segment.id
+        generation = self._generations[key] = max(self._generations.get(key, 0), segment.generation) + 1
+        work = partial(files.compact, segment, newest, generation, may_leave=may_leave)
+        compacted = await self._read(partition, [segment], work)
         if compacted is None:
             return
         try:
@@ -194,27 +194,27 @@ class CompactionRounds:
                 CompactSegment(
                     topic_id=partition.topic_id,
                     partition=partition.index,
-                    segment_id=facts.id,
+                    segment_id=segment.id,
                     generation=generation,
                     size_bytes=compacted.size_bytes,
                     max_timestamp=compacted.max_timestamp,
                     max_timestamp_offset=compacted.max_timestamp_offset,
-                    written_by=partition.log.facts.leader,
+                    written_by=partition.log.segment.leader,
                 )
             )
         except (StaleCompaction, UnknownTopicId) as error:
-            await self._background.run(partial(partition.log.folder.remove_log, facts.id, generation))
+            await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
             raise _SegmentsGone from error
         if partition.is_gone and not compacted.size_bytes:  # it moved meanwhile, so nothing else removes the files
-            self._store.drop_held(HeldSegment(partition.topic, partition.topic_id, partition.index, facts))
+            self._store.drop_held(LocalSegment(partition.topic, partition.topic_id, partition.index, segment))
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
         """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed or has moved."""
         try:
             return await self._background.run(work)
         except FileNotFoundError as error:
-            here = {facts.id for facts in partition.chain.sealed if self._store.holds(facts)}
-            if all(facts.id in here for facts in segments):
+            here = {segment.id for segment in partition.chain.sealed if self._store.holds(segment)}
+            if all(segment.id in here for segment in segments):
                 raise
             raise _SegmentsGone from error
 
@@ -224,12 +224,12 @@ def _dated(
 ) -> list[SealedSegment]:
     """The segments. New ones without timestamps have their file's time instead. Raises OSError."""
     return [
-        replace(facts, max_timestamp=files.modified_ms(folder.file(facts.id, LOG, facts.generation)))
-        if facts.max_timestamp < 0 < facts.size_bytes and facts.end_offset > cleaned_offset
-        else facts
-        for facts in sealed
+        replace(segment, max_timestamp=files.modified_ms(folder.file(segment.id, LOG, segment.generation)))
+        if segment.max_timestamp < 0 < segment.size_bytes and segment.end_offset > cleaned_offset
+        else segment
+        for segment in sealed
     ]
 
 
 def _bytes_before(sealed: Sequence[SealedSegment], offset: int) -> int:
-    return sum(facts.size_bytes for facts in sealed if facts.first_offset < offset)
+    return sum(segment.size_bytes for segment in sealed if segment.first_offset < offset)

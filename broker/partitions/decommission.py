@@ -12,10 +12,10 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.runtime.tasks import end_task
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
@@ -35,7 +35,7 @@ class Decommission:
     """Moves a leaving node's data to other nodes. Used on the event loop."""
 
     def __init__(
-        self, me: Identity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, copies: SegmentCopies,
+        self, me: NodeIdentity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, copies: SegmentCopies,
         slicer: TimeSlicer,
     ) -> None:  # fmt: skip
         self._me = me
@@ -66,10 +66,10 @@ class Decommission:
         left = EmptyNodeResponse(problem=self._problem)
         async for _, _, partition in self._slicer.each(list(self._image.partitions())):
             left.partitions_led += partition.open.leader == self._me.node_id
-            for facts in partition.sealed:
-                if self._me.node_id in facts.members:
+            for segment in partition.sealed:
+                if self._me.node_id in segment.members:
                     left.segments += 1
-                    left.size_bytes += facts.size_bytes
+                    left.size_bytes += segment.size_bytes
         return left
 
     async def _run(self) -> None:
@@ -95,14 +95,14 @@ class Decommission:
         async for topic, index, partition in self._slicer.each(list(self._image.partitions())):
             if partition.open.leader == me:
                 continue
-            for facts in [facts for facts in partition.sealed if me in facts.members]:
-                takers = takers_of_segment(self._image, topic, partition, facts)
-                await self._move_segment(HeldSegment(topic.name, topic.id, index, facts), takers)
+            for segment in [segment for segment in partition.sealed if me in segment.members]:
+                takers = takers_of_segment(self._image, topic, partition, segment)
+                await self._move_segment(LocalSegment(topic.name, topic.id, index, segment), takers)
                 if not self.is_wanted:
                     return
 
-    async def _move_segment(self, held: HeldSegment, takers: list[int]) -> None:
-        name = f"segment {held.facts.id} of {held.topic}-{held.index}"
+    async def _move_segment(self, held: LocalSegment, takers: list[int]) -> None:
+        name = f"segment {held.segment.id} of {held.topic}-{held.index}"
         self._problem = None if takers else f"no other live node can take {name}"
         for taker in takers:
             try:

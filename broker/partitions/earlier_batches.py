@@ -104,11 +104,11 @@ class EarlierBatches:
                 applied_index=self._image.applied_index,
                 early_batch=early,
             )
-            others = [node.id for node in self._image.live_nodes if node.id != partition.log.facts.leader]
-            answers = await asyncio.gather(*(self._has_none(node_id, request) for node_id in others))
+            others = [node.id for node in self._image.live_nodes if node.id != partition.log.segment.leader]
+            responses = await asyncio.gather(*(self._has_none(node_id, request) for node_id in others))
         finally:
             self._questions.remove((partition, key, base_sequence))
-        if all(answers) and self.has_none_before(partition.topic_id, partition.index, early):
+        if all(responses) and self.has_none_before(partition.topic_id, partition.index, early):
             partition.producers.admit(early.producer_id, early.producer_epoch, base_sequence)
             retry()
 

@@ -25,10 +25,10 @@ from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.rollovers import RETRY_S, rollover_command
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.facts import place_of
+from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.metadata.proposer import Proposer
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock
-    from walrusmq.segments.facts import SealedSegment
     from walrusmq.segments.folder_use import Restored
+    from walrusmq.segments.segment import SealedSegment
     from walrusmq.segments.store import SegmentStore
     from walrusmq.segments.unrecorded import FoundSegments
 
@@ -55,7 +55,7 @@ class StartupRepair:
     """Used once, after the node has registered."""
 
     def __init__(
-        self, me: Identity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings,
+        self, me: NodeIdentity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings,
         clock: Clock,
     ) -> None:  # fmt: skip
         self._me = me
@@ -83,7 +83,7 @@ class StartupRepair:
             await self._raise_floors()
         check = self._continue_after_gap if is_restored else self._check
         for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
-            checks = [check(topic, index) for topic, index, _ in some if is_restored or self._is_doubtful(topic, index)]
+            checks = [check(topic, index) for topic, index, _ in some if is_restored or self._is_suspect(topic, index)]
             for outcome in await asyncio.gather(*checks, return_exceptions=True):
                 if outcome is not None:
                     raise outcome
@@ -110,7 +110,7 @@ class StartupRepair:
         await self._propose(lambda: floors_beyond(self._image, now_ms))
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 
-    def _is_doubtful(self, topic: TopicImage, index: int) -> bool:
+    def _is_suspect(self, topic: TopicImage, index: int) -> bool:
         opened = topic.partitions[index].open
         return self._store.may_have_unrecorded(
             topic.id, index, opened, is_compacted=is_compacted(topic, self._settings)
@@ -172,14 +172,14 @@ class StartupRepair:
         """Seal the open segment. The next one has ``leader_epoch``, or else a new epoch."""
         partition = self._image.partition(topic.id, index)
         opened, min_end_offset = partition.open, max(min_end_offset, partition.log_start_offset)
-        facts = await self._store.background.run(partial(found.seal, list(partition.sealed), opened, min_end_offset))
+        segment = await self._store.background.run(partial(found.seal, list(partition.sealed), opened, min_end_offset))
         keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch
         reason = RolloverReason.MANUAL if keeps_epoch else RolloverReason.RECOVERY
 
         def command() -> Command | None:
             if self._image.partition(topic.id, index).open.id != opened.id:
                 return None
-            rollover = rollover_command(self._me, topic.id, index, facts, reason, self._me.node_id)
+            rollover = rollover_command(self._me, topic.id, index, segment, reason, self._me.node_id)
             if leader_epoch is not None and not keeps_epoch:
                 rollover.next_leader_epoch = leader_epoch
             return rollover
@@ -188,33 +188,33 @@ class StartupRepair:
 
     async def _drop_gaps(self, topic: TopicImage, index: int) -> None:
         """Take the segments that only span a gap out of the chain, or retention would move the log start past it."""
-        for facts in list(self._image.partition(topic.id, index).sealed):
-            if not facts.size_bytes and facts.end_offset > facts.first_offset:
-                await self._replace(topic, index, facts, facts.generation + 1)
+        for segment in list(self._image.partition(topic.id, index).sealed):
+            if not segment.size_bytes and segment.end_offset > segment.first_offset:
+                await self._replace(topic, index, segment, segment.generation + 1)
 
-    async def _replace(self, topic: TopicImage, index: int, facts: SealedSegment, generation: int = 0) -> None:
+    async def _replace(self, topic: TopicImage, index: int, segment: SealedSegment, generation: int = 0) -> None:
         """Record another generation of a sealed segment."""
         compaction = CompactSegment(
             topic_id=topic.id,
             partition=index,
-            segment_id=facts.id,
-            generation=generation or facts.generation,
-            size_bytes=facts.size_bytes,
-            max_timestamp=facts.max_timestamp,
-            max_timestamp_offset=facts.max_timestamp_offset,
+            segment_id=segment.id,
+            generation=generation or segment.generation,
+            size_bytes=segment.size_bytes,
+            max_timestamp=segment.max_timestamp,
+            max_timestamp_offset=segment.max_timestamp_offset,
         )
 
         def command() -> Command | None:
             sealed = self._image.partition(topic.id, index).sealed
-            place = place_of(sealed, facts.id)
+            place = place_of(sealed, segment.id)
             return compaction if place is not None and sealed[place].generation < compaction.generation else None
 
         await self._propose(command)
 
-    async def _propose(self, wanted: Callable[[], Command | None]) -> None:
+    async def _propose(self, requested: Callable[[], Command | None]) -> None:
         """Propose until it succeeds or isn't wanted: a failed proposal may have taken effect. Raises KafkaError."""
         failures = 0
-        while (command := wanted()) is not None:
+        while (command := requested()) is not None:
             try:
                 await self._proposer.propose(command)
             except KafkaError:

@@ -122,8 +122,8 @@ class HandOvers:
 
     def _send_waiting(self, successor: Successor) -> None:
         successor.is_due = False
-        most = self._max_unanswered if successor.has_answered else 1
-        while successor.waiting and successor.unanswered < most:
+        maximum = self._max_unanswered if successor.has_answered else 1
+        while successor.waiting and successor.unanswered < maximum:
             successor.unanswered += 1
             self._tasks.run(
                 self._send(successor, _next_request(successor.waiting)), f"handing over {successor.partition}"
@@ -172,10 +172,10 @@ def _next_request(waiting: deque[HandedOver]) -> list[HandedOver]:
     return batches
 
 
-def _outcome(told: BatchOutcome, before: KafkaError | None) -> Appended | KafkaError:
+def _outcome(reported: BatchOutcome, before: KafkaError | None) -> Appended | KafkaError:
     """A batch's outcome. ``before`` is another request's error, which explains a gap in the sequence numbers."""
-    if before is not None and told.error_code in GAP_ERRORS:
+    if before is not None and reported.error_code in GAP_ERRORS:
         return before
-    if told.error_code:
-        return error_for(told.error_code, told.error_message or "")
-    return Appended(told.base_offset, told.end_offset, told.log_append_time_ms, acknowledged=True)
+    if reported.error_code:
+        return error_for(reported.error_code, reported.error_message or "")
+    return Appended(reported.base_offset, reported.end_offset, reported.log_append_time_ms, acknowledged=True)

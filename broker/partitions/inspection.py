@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.segments.facts import NO_TIMESTAMP
 from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
 from walrusmq.segments.log.index_files import Columns, decode_blocks
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import INDEX, LOG, TIMES, TOPIC_NAME_FILE, parse_folder_name
+from walrusmq.segments.segment import NO_TIMESTAMP
 
 
 class Batch(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.metrics import Metrics
 from walrusmq.segments.lease import Lease
@@ -19,7 +19,7 @@ class Leases:
     `LedPartitions` handles the second half: it opens and leaves partitions as the image says.
     """
 
-    def __init__(self, me: Identity, image: ClusterImage, lease: Lease, metrics: Metrics) -> None:
+    def __init__(self, me: NodeIdentity, image: ClusterImage, lease: Lease, metrics: Metrics) -> None:
         self._me = me
         self._image = image
         self._lease = lease

@@ -28,10 +28,10 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage, TopicKey
     from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.time_slicer import TimeSlicer
     from walrusmq.segments.append_queue import AppendQueue, Done
-    from walrusmq.segments.facts import OpenSegment, SealedSegment
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.partition import Partition
+    from walrusmq.segments.segment import OpenSegment, SealedSegment
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -83,7 +83,7 @@ class LedPartitions:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         image: ClusterImage,
         settings: Settings,
         store: SegmentStore,
@@ -204,21 +204,21 @@ class LedPartitions:
         if image.open.leader != self._me.node_id:
             self._hand_over(partition, image.open.leader, 0)
             return
-        if image.open.id > partition.log.facts.id + 1:
+        if image.open.id > partition.log.segment.id + 1:
             self._leave(partition)  # and reopen it with the previous leader's producer state
             for waiting in self._store.appends.hand_over(partition):
                 waiting.done(NotLeaderOrFollower(f"other nodes have led {partition} meanwhile: nothing was written"))
             return
-        if partition.log.facts.id != image.open.id:
-            sealed = next(facts for facts in image.sealed if facts.id == partition.log.facts.id)
+        if partition.log.segment.id != image.open.id:
+            sealed = next(segment for segment in image.sealed if segment.id == partition.log.segment.id)
             self._opened_next(partition, image.open, sealed)
         partition.move_log_start(image.log_start_offset)
-        known = {facts.id: facts for facts in image.sealed}
-        for facts in list(partition.chain.sealed):
-            present = known.get(facts.id)
-            if present is None or present.generation != facts.generation:
-                partition.compacted(facts.id, present)
-            elif present.members != facts.members:
+        known = {segment.id: segment for segment in image.sealed}
+        for segment in list(partition.chain.sealed):
+            present = known.get(segment.id)
+            if present is None or present.generation != segment.generation:
+                partition.compacted(segment.id, present)
+            elif present.members != segment.members:
                 partition.moved(present)
 
     def follow(self, index: int, command: Any, result: Any) -> None:
@@ -252,11 +252,11 @@ class LedPartitions:
     def _drop_others(self, topic: TopicImage, index: int, image: PartitionImage) -> None:
         """Remove segments that other nodes now hold. Keep them while no holder is live, since they may be needed."""
         is_led = image.open.leader == self._me.node_id
-        elsewhere = [facts for facts in image.sealed if not self._store.holds(facts)]
+        elsewhere = [segment for segment in image.sealed if not self._store.holds(segment)]
         if is_led and not elsewhere:
             return  # opening it removed the outdated files
         first = image.sealed[0] if image.sealed else image.open
-        moved = {facts.id for facts in elsewhere if any(map(self._image.is_live, facts.members))}
+        moved = {segment.id for segment in elsewhere if any(map(self._image.is_live, segment.members))}
         self._store.drop_others(topic.name, topic.id, index, 0 if is_led else first.id, moved)
 
     def _open(self, topic: TopicImage, index: int) -> Partition:
@@ -352,22 +352,22 @@ class LedPartitions:
             partition.move_log_start(command.log_start_offset)
             return
         topic = self._image.topics[command.topic_id]
-        for facts in dropped:
-            if self._store.holds(facts):
-                self._store.drop_held(HeldSegment(topic.name, topic.id, command.partition, facts))
+        for segment in dropped:
+            if self._store.holds(segment):
+                self._store.drop_held(LocalSegment(topic.name, topic.id, command.partition, segment))
 
-    def _compacted(self, command: CompactSegment, facts: SealedSegment | None) -> None:
+    def _compacted(self, command: CompactSegment, segment: SealedSegment | None) -> None:
         partition = self._named_by(command)
         if partition is not None:
-            partition.compacted(command.segment_id, facts)
+            partition.compacted(command.segment_id, segment)
 
-    def _moved(self, command: MoveSegment, facts: SealedSegment) -> None:
+    def _moved(self, command: MoveSegment, segment: SealedSegment) -> None:
         partition = self._named_by(command)
         if partition is not None:
-            partition.moved(facts)
+            partition.moved(segment)
         if command.source == self._me.node_id:
             topic = self._image.topics[command.topic_id]
-            self._store.drop_held(HeldSegment(topic.name, topic.id, command.partition, facts))
+            self._store.drop_held(LocalSegment(topic.name, topic.id, command.partition, segment))
 
     def _configure(self, command: SetConfigs) -> None:
         topics = self._image.topics_by_name

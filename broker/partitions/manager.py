@@ -125,7 +125,7 @@ class PartitionManager:
         self._decommission = decommission
 
         def is_leaving() -> bool:
-            return decommission.is_wanted or parts.life.is_stopping
+            return decommission.is_wanted or parts.lifecycle.is_stopping
 
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers()}

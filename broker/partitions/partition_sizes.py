@@ -22,17 +22,17 @@ class Held(NamedTuple):
 def held_of(topic: TopicImage, index: int, led: LedPartitions) -> Held | None:
     """What this node holds of a partition; None if it neither leads it nor holds a segment of it."""
     partition = topic.partitions[index]
-    here = [facts for facts in partition.sealed if led.node_id in facts.members]
+    here = [segment for segment in partition.sealed if led.node_id in segment.members]
     is_led = partition.open.leader == led.node_id
     if not (here or is_led):
         return None
     start = partition.log_start_offset
-    entries = sum(facts.end_offset - max(facts.first_offset, start) for facts in here)
-    size_bytes = sum(facts.size_bytes for facts in here)
+    entries = sum(segment.end_offset - max(segment.first_offset, start) for segment in here)
+    size_bytes = sum(segment.size_bytes for segment in here)
     opened = led.by_id.get(topic.id, {}).get(index) if is_led else None
     if opened is not None:  # otherwise it has no open log yet
         log = opened.log
-        entries += log.end_offset - max(log.facts.first_offset, start)
+        entries += log.end_offset - max(log.segment.first_offset, start)
         size_bytes += log.position
     return Held(entries, size_bytes)
 

@@ -25,11 +25,11 @@ from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentReques
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.segments.append_queue import Waiting
+from walrusmq.segments.append_queue import QueuedBatch
 from walrusmq.segments.copied_files import COPIED
-from walrusmq.segments.facts import place_of
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
 
 ENOUGH_FREE_BYTES = 1 << 26
@@ -126,7 +126,7 @@ class PeerRequests:
         except KafkaError as error:
             done(error)
         else:
-            if not isinstance(appended, Waiting):
+            if not isinstance(appended, QueuedBatch):
                 done(appended)
 
     def _pass_on(
@@ -143,16 +143,16 @@ class PeerRequests:
         """Read a sealed segment that this node holds."""
         try:
             held = self._held(request)
-            stretch = await self._store.read_held(held, request.offset, request.max_bytes)
+            batch_range = await self._store.read_held(held, request.offset, request.max_bytes)
         except (KafkaError, OSError) as error:
             return ReadSegmentResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
-        return ReadSegmentResponse(records=stretch.records, next_offset=stretch.next_offset)
+        return ReadSegmentResponse(records=batch_range.records, next_offset=batch_range.next_offset)
 
     async def find_timestamp(self, request: FindTimestampRequest, peer: Peer) -> FindTimestampResponse:
         """Look for a time in a sealed segment that this node holds."""
         try:
             held = self._held(request)
-            if request.start_offset >= held.facts.end_offset:
+            if request.start_offset >= held.segment.end_offset:
                 return FindTimestampResponse(written_ms=await self._store.written_ms(held))
             found = await self._store.search_held(held, request.timestamp, request.start_offset)
         except (KafkaError, DamagedLog, OSError) as error:
@@ -170,7 +170,7 @@ class PeerRequests:
         if place is None or sealed[place].generation != request.generation or self._store.holds(sealed[place]):
             raise InvalidRequest(f"segment {request.segment_id} is gone, was compacted, or is already here")
         topic = self._image.topics[request.topic_id]
-        held = HeldSegment(topic.name, topic.id, request.partition, sealed[place])
+        held = LocalSegment(topic.name, topic.id, request.partition, sealed[place])
         try:
             if request.is_complete:
                 await self._store.finish_copied(held, request.written_ms)
@@ -185,14 +185,14 @@ class PeerRequests:
             raise KafkaStorageError(str(error)) from error
         return CopySegmentResponse()
 
-    def _held(self, request: ReadSegmentRequest | FindTimestampRequest) -> HeldSegment:
+    def _held(self, request: ReadSegmentRequest | FindTimestampRequest) -> LocalSegment:
         """Raises KafkaStorageError, UnknownTopicId, UnknownTopicOrPartition."""
         sealed = self._image.partition(request.topic_id, request.partition).sealed
         place = place_of(sealed, request.segment_id)
         if place is None or not self._store.holds(sealed[place]):
             raise KafkaStorageError(f"segment {request.segment_id} isn't here")
         topic = self._image.topics[request.topic_id]
-        return HeldSegment(topic.name, topic.id, request.partition, sealed[place])
+        return LocalSegment(topic.name, topic.id, request.partition, sealed[place])
 
 
 def _refused_offer(error: KafkaError) -> OfferSegmentResponse:
@@ -222,6 +222,6 @@ def _appended(partition: Partition, outcome: asyncio.Future[BatchOutcome], appen
         partition.when_acknowledged(appended.end_offset, acknowledged)
 
 
-def _settle(outcome: asyncio.Future[BatchOutcome], told: BatchOutcome) -> None:
+def _settle(outcome: asyncio.Future[BatchOutcome], reported: BatchOutcome) -> None:
     if not outcome.done():
-        outcome.set_result(told)
+        outcome.set_result(reported)

@@ -15,15 +15,15 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.partition import Partition
+from walrusmq.segments.segment import SealedSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_calls import SendRequest
 
 logger = logging.getLogger("walrusmq.partitions")
 
-MAX_STRETCH_BYTES = 1 << 22
+MAX_RANGE_BYTES = 1 << 22
 """The limit on one remote read, however much the consumer asks for."""
 MAX_KEPT_BYTES = 1 << 26
 """The total limit on prefetched data."""
@@ -56,7 +56,7 @@ class _Kept(NamedTuple):
 
 
 class RemoteReads:
-    """The `Elsewhere` of a node's store. Used on the event loop."""
+    """The `RemoteReader` of a node's store. Used on the event loop."""
 
     def __init__(self, send_request: SendRequest) -> None:
         self._send_request = send_request
@@ -74,55 +74,55 @@ class RemoteReads:
         await self._tasks.end()
 
     def read(
-        self, partition: Partition, facts: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+        self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> bytes | None:
-        """See `Elsewhere.read`."""
-        key = partition.topic_id, partition.index, facts.id, offset
+        """See `RemoteReader.read`."""
+        key = partition.topic_id, partition.index, segment.id, offset
         kept = self._kept.get(key)
         if kept is None:
-            self._begin(partition, facts, offset, max_bytes)
+            self._begin(partition, segment, offset, max_bytes)
             return None
         if kept.error is not None:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {kept.error}")
         if len(kept.records) > max_bytes and not minimum_one:
             return None
         self._forget(key)
-        if offset < kept.next_offset < facts.end_offset:
-            self._begin(partition, facts, kept.next_offset, max_bytes)
+        if offset < kept.next_offset < segment.end_offset:
+            self._begin(partition, segment, kept.next_offset, max_bytes)
         return kept.records
 
     async def first_since(
-        self, partition: Partition, facts: SealedSegment, timestamp: int, start_offset: int
+        self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
-        """See `Elsewhere.first_since`."""
-        response = await self._search(partition, facts, timestamp, start_offset)
+        """See `RemoteReader.first_since`."""
+        response = await self._search(partition, segment, timestamp, start_offset)
         return None if response.offset < 0 else (response.timestamp, response.offset)
 
-    async def written_ms(self, partition: Partition, facts: SealedSegment) -> int:
-        """See `Elsewhere.written_ms`."""
-        response = await self._search(partition, facts, END_OF_TIME, facts.end_offset)
+    async def written_ms(self, partition: Partition, segment: SealedSegment) -> int:
+        """See `RemoteReader.written_ms`."""
+        response = await self._search(partition, segment, END_OF_TIME, segment.end_offset)
         if response.written_ms < 0:
-            raise KafkaStorageError(f"the node that holds segment {facts.id} runs an older version")
+            raise KafkaStorageError(f"the node that holds segment {segment.id} runs an older version")
         return response.written_ms
 
     async def _search(
-        self, partition: Partition, facts: SealedSegment, timestamp: int, start_offset: int
+        self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> FindTimestampResponse:
         request = FindTimestampRequest(
             topic_id=partition.topic_id,
             partition=partition.index,
-            segment_id=facts.id,
+            segment_id=segment.id,
             timestamp=timestamp,
             start_offset=start_offset,
         )
         try:
-            response: FindTimestampResponse = await self._ask_holders(facts.members, request)
+            response: FindTimestampResponse = await self._ask_holders(segment.members, request)
         except KafkaStorageError as error:
-            raise type(error)(f"segment {facts.id} of {partition} can't be searched: {error}") from error
+            raise type(error)(f"segment {segment.id} of {partition} can't be searched: {error}") from error
         return response
 
-    def _begin(self, partition: Partition, facts: SealedSegment, offset: int, max_bytes: int) -> None:
-        key = partition.topic_id, partition.index, facts.id, offset
+    def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
+        key = partition.topic_id, partition.index, segment.id, offset
         waiting = self._in_flight.get(key)
         if waiting is not None:
             waiting.add(partition)
@@ -132,11 +132,11 @@ class RemoteReads:
             request = ReadSegmentRequest(
                 topic_id=partition.topic_id,
                 partition=partition.index,
-                segment_id=facts.id,
+                segment_id=segment.id,
                 offset=offset,
-                max_bytes=min(max_bytes, MAX_STRETCH_BYTES),
+                max_bytes=min(max_bytes, MAX_RANGE_BYTES),
             )
-            self._tasks.run(self._read(partition, key, facts.members, request), f"reading {partition}:{facts.id}")
+            self._tasks.run(self._read(partition, key, segment.members, request), f"reading {partition}:{segment.id}")
 
     async def _read(self, reader: Partition, key: Key, holders: tuple[int, ...], request: ReadSegmentRequest) -> None:
         try:

@@ -20,7 +20,7 @@ from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequ
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_calls import PeerHandler, SendRequest
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.colocation import Colocation
@@ -38,7 +38,7 @@ class RequestedRollovers:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         image: ClusterImage,
         proposer: Proposer,
         led: LedPartitions,
@@ -93,20 +93,20 @@ class RequestedRollovers:
         partition = self._led.get(topic_id, index)
         if partition is None:
             raise self._led.why_not_led(topic_id, index)
-        wanted = None if next_leader == ANY_NODE else next_leader
+        requested = None if next_leader == ANY_NODE else next_leader
         drains = is_draining(self._image, self._me.node_id)
         if reason is RolloverReason.REBALANCE and not partition.config.travels:
             raise PolicyViolation(f"{partition} stays where it is: it is pinned, compacted or internal")
-        rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), wanted)
+        rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)
         if not rollover.done():
             raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")
         leader = self._image.partition(topic_id, index).open.leader
         if drains and leader == self._me.node_id:
             raise ReplicaNotAvailable(f"no other node took {partition}: the log of node {leader} says why")
-        if wanted is not None and leader != wanted:
+        if requested is not None and leader != requested:
             raise ReplicaNotAvailable(
-                f"node {wanted} didn't take the next segment, node {leader} leads it: the log of node"
+                f"node {requested} didn't take the next segment, node {leader} leads it: the log of node"
                 f" {self._me.node_id} says why"
             )
         if partition.config.compaction is not None:

@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.partitions.remote_reads import HolderUnreachable
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.segments.chain import expired
-from walrusmq.segments.facts import SealedSegment, place_of
+from walrusmq.segments.segment import SealedSegment, place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.proposer import Proposer
@@ -40,32 +40,32 @@ class _FileTimes:
         """The segments up to this one were written by `_known_ms`."""
         self._known_ms = 0
 
-    async def written_ms(self, facts: SealedSegment) -> int:
+    async def written_ms(self, segment: SealedSegment) -> int:
         """When a segment was written, at the latest. Call it for the oldest first.
 
         If its file is lost or out of reach, the next file gives the time. An empty segment counts as infinitely old.
         """
-        if not facts.size_bytes:
+        if not segment.size_bytes:
             return 0
-        if facts.id > self._known_id:
-            self._known_id, self._known_ms = await self._first_known(facts)
+        if segment.id > self._known_id:
+            self._known_id, self._known_ms = await self._first_known(segment)
         return self._known_ms
 
     async def _first_known(self, first: SealedSegment) -> tuple[int, int]:
         """The id and time of the first segment, from this one on, whose file has a time."""
         partition = self._partition
         for place in range(place_of(self.sealed, first.id) or 0, len(self.sealed)):
-            facts = self.sealed[place]
-            if not facts.size_bytes or facts.members in self._unreachable:
+            segment = self.sealed[place]
+            if not segment.size_bytes or segment.members in self._unreachable:
                 continue
             try:
-                return facts.id, await partition.written_ms(facts)
+                return segment.id, await partition.written_ms(segment)
             except KafkaStorageError as error:
                 if isinstance(error, HolderUnreachable):
-                    self._unreachable.add(facts.members)
-                if facts is first:
-                    logger.warning("%s: segment %d expires with the next one: %s", partition, facts.id, error)
-        return partition.log.facts.id, partition.open_written_ms() or self._now_ms
+                    self._unreachable.add(segment.members)
+                if segment is first:
+                    logger.warning("%s: segment %d expires with the next one: %s", partition, segment.id, error)
+        return partition.log.segment.id, partition.open_written_ms() or self._now_ms
 
 
 class Retention:
@@ -119,7 +119,7 @@ class Retention:
             self._rollovers.begin(partition, "age")
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:
-        sizes = [facts.size_bytes for facts in partition.chain.sealed if facts.end_offset <= offset]
+        sizes = [segment.size_bytes for segment in partition.chain.sealed if segment.end_offset <= offset]
         try:
             await self._proposer.propose(
                 MoveLogStart(topic_id=partition.topic_id, partition=partition.index, log_start_offset=offset)

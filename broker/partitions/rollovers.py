@@ -21,13 +21,13 @@ from walrusmq.segments.sealing import SegmentGone, seal
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_calls import SendRequest
-    from walrusmq.broker.data_folder import Identity
+    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.metrics import Metrics
     from walrusmq.segments.append_queue import AppendQueue
-    from walrusmq.segments.facts import SealedSegment
     from walrusmq.segments.partition import Partition
+    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.rollovers")
 
@@ -44,7 +44,7 @@ class Rollovers:
 
     def __init__(
         self,
-        me: Identity,
+        me: NodeIdentity,
         image: ClusterImage,
         proposer: Proposer,
         metrics: Metrics,
@@ -65,7 +65,7 @@ class Rollovers:
 
         The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
         """
-        key = partition, partition.log.facts.id
+        key = partition, partition.log.segment.id
         task = self._running.get(key)
         if task is None:
             partition.stop()
@@ -92,7 +92,7 @@ class Rollovers:
             for task in late:
                 task.cancel()
 
-    async def _roll(self, partition: Partition, reason: str, wanted: int | None) -> None:
+    async def _roll(self, partition: Partition, reason: str, requested: int | None) -> None:
         try:
             sealed = await seal(partition)
         except SegmentGone:
@@ -103,7 +103,7 @@ class Rollovers:
         while self._is_wanted(partition, sealed.id):
             try:
                 # rebuilt each time, because nodes may have joined, left or restarted
-                leader = await self._next_leader(partition, sealed, self._candidates(partition, reason, wanted))
+                leader = await self._next_leader(partition, sealed, self._candidates(partition, reason, requested))
                 why = RolloverReason[reason.upper()]
                 await self._proposer.propose(
                     rollover_command(self._me, partition.topic_id, partition.index, sealed, why, leader)
@@ -137,11 +137,11 @@ class Rollovers:
         topic = self._image.topics.get(partition.topic_id)
         return topic is not None and topic.partitions[partition.index].open.id == segment_id
 
-    def _candidates(self, partition: Partition, reason: str, wanted: int | None) -> Sequence[int]:
+    def _candidates(self, partition: Partition, reason: str, requested: int | None) -> Sequence[int]:
         """The nodes that may lead the next segment, in the order in which they are asked."""
         me = self._me.node_id
-        if wanted is not None and reason != "recovery":
-            return (wanted,)
+        if requested is not None and reason != "recovery":
+            return (requested,)
         if reason in ("leaving", "drain"):
             return spread_over_others(self._image, me, partition.topic_id, partition.index)
         return next_in_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
@@ -172,7 +172,7 @@ class Rollovers:
 
 
 def rollover_command(
-    me: Identity, topic_id: bytes, index: int, sealed: SealedSegment, reason: RolloverReason, next_leader: int
+    me: NodeIdentity, topic_id: bytes, index: int, sealed: SealedSegment, reason: RolloverReason, next_leader: int
 ) -> RolloverSegment:
     """Record that the open segment was sealed as ``sealed``; ``next_leader`` leads the next one."""
     return RolloverSegment(

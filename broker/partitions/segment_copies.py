@@ -13,9 +13,9 @@ from walrusmq.protocol.errors import KafkaStorageError, error_for
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.segments.copied_files import COPIED
-from walrusmq.segments.facts import place_of
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_calls import SendRequest
@@ -47,7 +47,7 @@ class SegmentCopies:
         self._next_part_s = 0.0
         self._is_copying = asyncio.Lock()
 
-    async def move(self, held: HeldSegment, source: int, target: int) -> None:
+    async def move(self, held: LocalSegment, source: int, target: int) -> None:
         """Move a segment from ``source`` to ``target``.
 
         Nothing happens if ``source`` doesn't hold it any more. Raises KafkaError, TransportError, OSError. The move may
@@ -55,33 +55,33 @@ class SegmentCopies:
         """
         async with self._is_copying:
             sealed = self._image.partition(held.topic_id, held.index).sealed
-            place = place_of(sealed, held.facts.id)
+            place = place_of(sealed, held.segment.id)
             if place is not None and source in sealed[place].members:
                 await self._move(held, source, target)
 
-    async def _move(self, held: HeldSegment, source: int, target: int) -> None:
+    async def _move(self, held: LocalSegment, source: int, target: int) -> None:
         incarnation = self._image.nodes[target].incarnation  # if it restarts from here on, the copy doesn't count
         for file in COPIED:
             await self._send_file(held, target, file)
-        is_undated = held.facts.max_timestamp < 0 < held.facts.size_bytes
+        is_undated = held.segment.max_timestamp < 0 < held.segment.size_bytes
         written_ms = await self._store.written_ms(held) if is_undated else -1
         await self._send(target, _request(held, is_complete=True, written_ms=written_ms))
         await self._proposer.propose(
             MoveSegment(
                 topic_id=held.topic_id,
                 partition=held.index,
-                segment_id=held.facts.id,
-                generation=held.facts.generation,
+                segment_id=held.segment.id,
+                generation=held.segment.generation,
                 source=source,
                 target=target,
                 target_incarnation=incarnation,
             )
         )
 
-    async def _send_file(self, held: HeldSegment, target: int, file: str) -> None:
+    async def _send_file(self, held: LocalSegment, target: int, file: str) -> None:
         data = await self._store.read_copied(held, file, 0)
-        if file == LOG and not data and held.facts.size_bytes:
-            raise KafkaStorageError(f"the log of segment {held.facts.id} of {held.topic}-{held.index} is missing")
+        if file == LOG and not data and held.segment.size_bytes:
+            raise KafkaStorageError(f"the log of segment {held.segment.id} of {held.topic}-{held.index} is missing")
         position = 0
         while data or (file == LOG and not position):  # a log is sent even if it is empty
             await self._keep_pace(len(data))
@@ -106,14 +106,14 @@ class SegmentCopies:
 
 
 def _request(
-    held: HeldSegment, *, file: str = "", position: int = 0, data: bytes = b"", checksum: int = 0,
+    held: LocalSegment, *, file: str = "", position: int = 0, data: bytes = b"", checksum: int = 0,
     is_complete: bool = False, written_ms: int = -1,
 ) -> CopySegmentRequest:  # fmt: skip
     return CopySegmentRequest(
         topic_id=held.topic_id,
         partition=held.index,
-        segment_id=held.facts.id,
-        generation=held.facts.generation,
+        segment_id=held.segment.id,
+        generation=held.segment.generation,
         file=file,
         position=position,
         data=data,

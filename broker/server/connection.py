@@ -27,7 +27,7 @@ from walrusmq.runtime.sockets import has_hung_up, is_on_this_machine, send_unpac
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
 
 if TYPE_CHECKING:
-    from walrusmq.broker.server.handling import Repeated, RequestContext
+    from walrusmq.broker.server.handling import FastPath, RequestContext
     from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
     from walrusmq.metrics.counters import Metrics
     from walrusmq.runtime.clock import Clock
@@ -39,7 +39,7 @@ _unpack_size = Struct(">i").unpack_from
 _API_KEY = Struct(">h")
 PREFIX_BYTES = 4
 #: The shortest request header: key, version, correlation id and a null client id. A shorter frame is invalid.
-LEAST_FRAME_BYTES = 10
+MIN_FRAME_BYTES = 10
 #: Answers that are ready are sent together. They are flushed once they have this many pieces.
 FLUSH_AT_PARTS = 256
 #: This much usually arrives in one piece.
@@ -126,7 +126,7 @@ class Connection(asyncio.BufferedProtocol):
         self.context: RequestContext | None = None
         self.client_id_bytes = b""
         #: Serves the next request if it begins with the same bytes as the last one.
-        self.repeated: Repeated | None = None
+        self.repeated: FastPath | None = None
         #: When the last whole request came, or the connection was made, in monotonic seconds.
         self.last_request_at = 0.0
         #: When the listener last saw the client wait for an answer. Time spent waiting doesn't count as idle.
@@ -194,7 +194,7 @@ class Connection(asyncio.BufferedProtocol):
                 return
             view, outgoing = self.memory.receive_view, self.outgoing
             (size,) = _unpack_size(view)
-            is_one_frame = size == count - PREFIX_BYTES and LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes
+            is_one_frame = size == count - PREFIX_BYTES and MIN_FRAME_BYTES <= size <= self._listener.max_frame_bytes
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
                 self._take(view, count)
                 return
@@ -228,7 +228,7 @@ class Connection(asyncio.BufferedProtocol):
         self._is_parsing = True
         while end - position >= PREFIX_BYTES:
             (size,) = _unpack_size(view, position)
-            if not LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
+            if not MIN_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
                 self._is_parsing = False
                 self._refuse_frame(view[position:end])
                 return
@@ -311,7 +311,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def _size_is_known(self, frame: Buffer, view: memoryview) -> None:
         (size,) = _unpack_size(frame)
-        if not LEAST_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
+        if not MIN_FRAME_BYTES <= size <= self._listener.max_frame_bytes:
             self._refuse_frame(view[:PREFIX_BYTES])
             return
         self._frame_need += size

@@ -17,7 +17,7 @@ from walrusmq.broker.server.handling import (
     API_VERSIONS_KEY,
     CLOSE_CONNECTION,
     HEADER_START_BYTES,
-    NO_ANSWER,
+    NO_RESPONSE,
     SHORT_ELEMENTS,
     EncodedResponse,
     RequestContext,
@@ -165,7 +165,7 @@ class Dispatcher:
             outcome.when_done(partial(self._respond, connection, slot, route, correlation_id, request_bytes))
         elif kind is list:  # a frame that was encoded in turns
             outgoing.add(outcome, slot)
-        elif outcome is NO_ANSWER:
+        elif outcome is NO_RESPONSE:
             if slot is not None:
                 outgoing.add([], slot)
         elif outcome is CLOSE_CONNECTION:
@@ -273,10 +273,10 @@ class Dispatcher:
                     request, _ = await self._slicer.run(elements.counting(steps))
                 except MalformedMessage as error:
                     connection.refuse(_malformed(route, error), slot)
-                    return NO_ANSWER
+                    return NO_RESPONSE
                 except ShareUsedUp as error:
                     connection.refuse(str(error), slot)
-                    return NO_ANSWER
+                    return NO_RESPONSE
                 outcome = route.long_function(request, context)
                 if asyncio.iscoroutine(outcome):
                     outcome = await outcome

@@ -37,7 +37,7 @@ SHORT_PRODUCE_ELEMENTS = 128
 ERROR_CODE = "error_code"
 
 #: Returned by a handler if the request gets no answer (Produce with acks=0).
-NO_ANSWER = object()
+NO_RESPONSE = object()
 #: Returned by a handler to close the connection after all earlier answers (an error with acks=0).
 CLOSE_CONNECTION = object()
 
@@ -83,8 +83,8 @@ def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
     return register
 
 
-def remembers(request: type) -> Callable[[Remember], Remember]:
-    """Register a function that returns a fast path for similar requests: a `Repeated`, or None."""
+def fast_path(request: type) -> Callable[[Remember], Remember]:
+    """Register a function that returns a fast path for similar requests: a `FastPath`, or None."""
 
     def register(function: Remember) -> Remember:
         _remember[request] = function
@@ -93,7 +93,7 @@ def remembers(request: type) -> Callable[[Remember], Remember]:
     return register
 
 
-class Repeated(Protocol):
+class FastPath(Protocol):
     """Serves requests that begin with the same bytes as the last one of their connection, without decoding them."""
 
     correlation_id: int

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.listener")
 
 #: While memory is short, a client that has been sending one request for this long is disconnected.
-SHORT_MEMORY_PATIENCE_S = 5.0
+SHORT_MEMORY_TIMEOUT_S = 5.0
 #: How many turns of the event loop an aborted connection may take to close: it takes one or two.
 ABORT_TURNS = 10
 #: The buffer size for each client's socket, if the kernel allows it. Large batches then cause fewer wake-ups.
@@ -157,13 +157,13 @@ class Listener:
         self.metrics.connections_opened += 1
         limits, count = self.limits, len(self.connections)
         if self._by_address[connection.peer_host] > limits.connections_per_address:
-            told = f"max.connections.per.ip is {limits.connections_per_address}"
-            self._turn_away(connection, "max.connections.per.ip", told)
+            reported = f"max.connections.per.ip is {limits.connections_per_address}"
+            self._turn_away(connection, "max.connections.per.ip", reported)
         elif count > limits.connections:
             self._make_room(connection, "max.connections", f"max.connections is {limits.connections}")
         elif limits.connections_for_files is not None and count > limits.connections_for_files:
-            told = f"the open file limit (ulimit -n) allows only {limits.connections_for_files}"
-            self._make_room(connection, "open files", told)
+            reported = f"the open file limit (ulimit -n) allows only {limits.connections_for_files}"
+            self._make_room(connection, "open files", reported)
 
     def closed(self, connection: Connection) -> None:
         """A connection has been closed, by whichever side."""
@@ -216,16 +216,18 @@ class Listener:
                 logger.exception("sending to %s failed", connection.peer)
                 connection.abort()
 
-    def _make_room(self, connection: Connection, reason: str, told: str) -> None:
+    def _make_room(self, connection: Connection, reason: str, reported: str) -> None:
         """Close an idle connection to make room for a new one, or the new one if none is idle."""
         idle = self._next_idle(connection)
         if idle is None:
-            self._turn_away(connection, reason, told)
+            self._turn_away(connection, reason, reported)
             return
         self.metrics.count_refusal(reason)
         more = self._refusal_lines.take(self.clock.monotonic())
         if more is not None:
-            logger.warning("closed the idle connection from %s to make room for a new one: %s%s", idle.peer, told, more)
+            logger.warning(
+                "closed the idle connection from %s to make room for a new one: %s%s", idle.peer, reported, more
+            )
         self.connections.discard(idle)  # it is closed in the next turn, and more may come in this one
         idle.abort()
 
@@ -249,11 +251,11 @@ class Listener:
                 return connection
         return None
 
-    def _turn_away(self, connection: Connection, reason: str, told: str) -> None:
+    def _turn_away(self, connection: Connection, reason: str, reported: str) -> None:
         self.metrics.count_refusal(reason)
         more = self._refusal_lines.take(self.clock.monotonic())
         if more is not None:
-            logger.warning("refused the connection from %s: %s%s", connection.peer, told, more)
+            logger.warning("refused the connection from %s: %s%s", connection.peer, reported, more)
         connection.abort()
 
     async def _close_idle_connections(self) -> None:
@@ -279,11 +281,11 @@ class Listener:
     def _drop_slowest(self, now_s: float) -> None:
         """Disconnect the clients that take the longest to send a request, until there is enough memory."""
         for connection in sorted(self.connections, key=lambda each: each.last_request_at):
-            if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_PATIENCE_S:
+            if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_TIMEOUT_S:
                 return
             if connection.is_mid_frame:
-                told = f"max.buffered.bytes ({self.limits.buffered_bytes}) is used up and its request has stalled"
-                connection.cut_off(told)
+                reported = f"max.buffered.bytes ({self.limits.buffered_bytes}) is used up and its request has stalled"
+                connection.cut_off(reported)
 
     def check_unread_soon(self) -> None:
         """Called when a client's socket is full. Responses could pile up by a gigabyte before the regular check."""

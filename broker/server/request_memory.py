@@ -21,7 +21,7 @@ SHORT_RECEIVE_BYTES = 1 << 14
 #: The buffer of a frame starts at this size at most, and grows as bytes arrive. An announced size costs nothing.
 FIRST_BUFFER_BYTES = 1 << 20
 #: The smallest buffer.
-LEAST_BUFFER_BYTES = 1 << 14
+MIN_BUFFER_BYTES = 1 << 14
 #: Larger buffers aren't kept for reuse.
 LARGEST_POOLED_BYTES = 1 << 22
 #: How much is kept for reuse in all.
@@ -75,12 +75,12 @@ class BufferPool:
         self.pooled_bytes = 0
         self.lent_bytes = 0
 
-    def take(self, least_bytes: int) -> Buffer:
+    def take(self, min_bytes: int) -> Buffer:
         """Lend a buffer of at least this size. Its content is undefined."""
-        if least_bytes > LARGEST_POOLED_BYTES:
-            self.lent_bytes += least_bytes
-            return mmap(-1, least_bytes, MAP_PRIVATE)  # a shared mapping takes twice as long to free
-        size = max(LEAST_BUFFER_BYTES, 1 << (least_bytes - 1).bit_length())
+        if min_bytes > LARGEST_POOLED_BYTES:
+            self.lent_bytes += min_bytes
+            return mmap(-1, min_bytes, MAP_PRIVATE)  # a shared mapping takes twice as long to free
+        size = max(MIN_BUFFER_BYTES, 1 << (min_bytes - 1).bit_length())
         self.lent_bytes += size
         free = self._free.get(size)
         if free:

@@ -75,8 +75,8 @@ def select(rows: Iterable[ConfigRow], names: list[str] | None) -> list[ConfigRow
     """The rows with these names, or all rows if no names are given."""
     if not names:
         return list(rows)
-    wanted = frozenset(names)
-    return [row for row in rows if row.name in wanted]
+    requested = frozenset(names)
+    return [row for row in rows if row.name in requested]
 
 
 def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at: HostPort) -> list[ConfigRow]:

@@ -76,7 +76,7 @@ class Settings(TopicDefaults):
         AddressText(bare_port_host=LOOPBACK), Address(LOOPBACK, 9092), "The address for Kafka clients."
     )
     advertised_listener: Address | None = ours(  # noqa: RUF009
-        AddressText(least_port=1),
+        AddressText(min_port=1),
         None,
         "The address advertised to clients, for example when ports are mapped. Unset: each client gets the address "
         "that it used to reach this node. Other nodes advertise the address in listen, or this machine's address if "
@@ -90,7 +90,7 @@ class Settings(TopicDefaults):
         "Unset: this node has no gateway.",
     )
     gateway_advertised_listener: Address | None = ours(  # noqa: RUF009
-        AddressText(least_port=1),
+        AddressText(min_port=1),
         None,
         "The address advertised to the gateway's clients, for example that of a load balancer. Unset: the address at "
         "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
@@ -102,7 +102,7 @@ class Settings(TopicDefaults):
         "is the listen port plus 1.",
     )
     join: tuple[Address, ...] | None = ours(
-        AddressesText(least_port=1),
+        AddressesText(min_port=1),
         None,
         "The internal.listen of one or more nodes of the cluster to join. Unset: a new data folder starts a new "
         "cluster.",

@@ -163,7 +163,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, fil
     if setting.name == "data.dir" and _is_misnamed_data_folder(text):
         logger.warning("the data is in a folder that is literally named %r (%s): stop and move it", text, where)
         return text
-    told = f"{given_name} is {HIDDEN if setting.is_secret else shown(text)} ({where})"
+    reported = f"{given_name} is {HIDDEN if setting.is_secret else shown(text)} ({where})"
     plain = text if setting.is_secret else unquoted(text)
     try:
         if not setting.is_secret:
@@ -173,14 +173,14 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, fil
         if source is Source.ENVIRONMENT and not unquoted(text):
             return UNSET
         if isinstance(error, WrongValue):
-            raise SettingError(f"{told}: {error}") from None
+            raise SettingError(f"{reported}: {error}") from None
         meaning = (
             f", which is {plain}" if plain != unquoted(text) and plain.isdecimal() and not setting.is_secret else ""
         )
-        raise SettingError(f"{told}{meaning}, but must be {setting.type.allowed}") from None
+        raise SettingError(f"{reported}{meaning}, but must be {setting.type.allowed}") from None
     if setting.name == "cluster.secret" and text != unquoted(text):
         # Nodes that already run with this secret use all of it, and would refuse a node that tidies it.
-        logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", told)
+        logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", reported)
     return value
 
 

@@ -79,10 +79,10 @@ def validate(name: str, value: str | None) -> None:
 def check_together(configs: Mapping[str, str], settings: Settings) -> None:
     """Raise ``InvalidConfig`` if a topic's configs contradict each other or the node's."""
     values = _values(configs, settings)
-    least, most = values["min.compaction.lag.ms"], values["max.compaction.lag.ms"]
-    if least > most:
+    minimum, maximum = values["min.compaction.lag.ms"], values["max.compaction.lag.ms"]
+    if minimum > maximum:
         raise InvalidConfig(
-            f"conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
+            f"conflict topic config setting min.compaction.lag.ms ({minimum}) > max.compaction.lag.ms ({maximum})"
         )
 
 

@@ -62,29 +62,29 @@ class Integer:
     """
 
     def __init__(
-        self, least: int, most: int = MAX_INT32, because: str | None = None, but_not: int | None = None
+        self, minimum: int, maximum: int = MAX_INT32, because: str | None = None, but_not: int | None = None
     ) -> None:
-        self.least = least
-        self.most = most
+        self.minimum = minimum
+        self.maximum = maximum
         self.but_not = but_not
-        self.config_type = ConfigType.INT if most <= MAX_INT32 else ConfigType.LONG
+        self.config_type = ConfigType.INT if maximum <= MAX_INT32 else ConfigType.LONG
         self._because = because
 
     @property
     def allowed(self) -> str:
-        if self.most == self.least:
-            return _with_reason(str(self.least), self._because)
+        if self.maximum == self.minimum:
+            return _with_reason(str(self.minimum), self._because)
         exception = "" if self.but_not is None else f", but not {self.but_not}"
-        if self.most == MAX_INT64:
-            return ("a whole number" if self.least < -1 else f"a whole number of at least {self.least}") + exception
-        return f"a whole number from {self.least} to {self.most}{exception}"
+        if self.maximum == MAX_INT64:
+            return ("a whole number" if self.minimum < -1 else f"a whole number of at least {self.minimum}") + exception
+        return f"a whole number from {self.minimum} to {self.maximum}{exception}"
 
     def parse(self, text: str) -> int:
         # int() would also take "1_000" and digits of other scripts, which Kafka's own tools don't all read.
         if not re.fullmatch(r"[+-]?[0-9]{1,20}", text.strip()):
             raise ValueError(text)
         value = int(text)
-        if not self.least <= value <= self.most or value == self.but_not:
+        if not self.minimum <= value <= self.maximum or value == self.but_not:
             raise ValueError(text)
         return value
 
@@ -95,8 +95,8 @@ class Integer:
 class Short(Integer):
     """A whole number that Kafka stores in 16 bits."""
 
-    def __init__(self, least: int) -> None:
-        super().__init__(least, MAX_INT16)
+    def __init__(self, minimum: int) -> None:
+        super().__init__(minimum, MAX_INT16)
         self.config_type = ConfigType.SHORT
 
 
@@ -105,9 +105,9 @@ class Decimal:
 
     config_type = ConfigType.DOUBLE
 
-    def __init__(self, most: float = sys.float_info.max) -> None:
-        self.allowed = f"a number from 0 to {most:g}"
-        self._most = most
+    def __init__(self, maximum: float = sys.float_info.max) -> None:
+        self.allowed = f"a number from 0 to {maximum:g}"
+        self._most = maximum
 
     def parse(self, text: str) -> float:
         # float() would also take "nan" and "1_0"
@@ -252,12 +252,12 @@ class SecretText:
 
     config_type = ConfigType.PASSWORD
 
-    def __init__(self, least_characters: int) -> None:
-        self.allowed = f"at least {least_characters} characters"
-        self._least_characters = least_characters
+    def __init__(self, min_characters: int) -> None:
+        self.allowed = f"at least {min_characters} characters"
+        self._min_characters = min_characters
 
     def parse(self, text: str) -> HiddenText:
-        if len(text) < self._least_characters:
+        if len(text) < self._min_characters:
             raise ValueError(HIDDEN)
         return HiddenText(text)
 
@@ -270,14 +270,14 @@ class AddressText:
 
     config_type = ConfigType.STRING
 
-    def __init__(self, *, least_port: int = 0, bare_port_host: str | None = None) -> None:
-        self._least_port = least_port
+    def __init__(self, *, min_port: int = 0, bare_port_host: str | None = None) -> None:
+        self._min_port = min_port
         self.bare_port_host = bare_port_host
 
     @property
     def allowed(self) -> str:
         bare = f", or a port alone (on {self.bare_port_host})" if self.bare_port_host else ""
-        any_port = "; port 0 takes a free one" if self._least_port == 0 else ""
+        any_port = "; port 0 takes a free one" if self._min_port == 0 else ""
         return f"host:port, or [IPv6]:port{bare}{any_port}"
 
     def parse(self, text: str) -> Address:
@@ -288,7 +288,7 @@ class AddressText:
             host = host[1:-1]
         elif not re.fullmatch(r"[A-Za-z0-9._-]+", host):
             raise ValueError(text)
-        if not re.fullmatch(r"[0-9]{1,5}", port) or not self._least_port <= int(port) <= 65535:
+        if not re.fullmatch(r"[0-9]{1,5}", port) or not self._min_port <= int(port) <= 65535:
             raise ValueError(text)
         return Address(host, int(port))
 
@@ -301,8 +301,8 @@ class AddressesText:
 
     config_type = ConfigType.LIST
 
-    def __init__(self, *, least_port: int = 0) -> None:
-        self._address = AddressText(least_port=least_port, bare_port_host=LOOPBACK)
+    def __init__(self, *, min_port: int = 0) -> None:
+        self._address = AddressText(min_port=min_port, bare_port_host=LOOPBACK)
         self.allowed = f"host:port or a port alone (on {LOOPBACK}), or several of these separated by commas"
 
     def parse(self, text: str) -> tuple[Address, ...]:

@@ -248,11 +248,11 @@ def _settings(value_type: ValueType, table: str) -> Iterator[Setting]:
     for entry in table.split():
         parts = _ENTRY.fullmatch(entry)
         assert parts is not None, entry
-        name, star, default, least, most = parts.groups()
+        name, star, default, minimum, maximum = parts.groups()
         kind = value_type
-        if least:
+        if minimum:
             assert isinstance(value_type, Integer)
-            kind = Integer(int(least), int(most or value_type.most))
+            kind = Integer(int(minimum), int(maximum or value_type.maximum))
         yield Setting(name, kind, None if default is None else kind.parse(default), MEANING, True, bool(star))
 
 

@@ -20,8 +20,8 @@ class RaftConfig:
     founders: Configuration
     """The members if neither log nor snapshot names any: the node itself if it starts a group, else nobody."""
     heartbeat_s: float = 0.1
-    election_least_s: float = 0.6
-    election_most_s: float = 1.2
+    election_min_s: float = 0.6
+    election_max_s: float = 1.2
     message_bytes: int = 1 << 20
     """The limit on bytes of entries in one message, unless a single entry is larger."""
     piece_bytes: int = 1 << 18

@@ -102,7 +102,7 @@ class Leadership:
         if self._target != NOBODY:
             raise ChangeRefused(f"the leader is already handing over to node {self._target}")
         self._target = target
-        self._target_until_s = now_s + self._node.config.election_most_s
+        self._target_until_s = now_s + self._node.config.election_max_s
         self._hand_over_if_ready()
 
     @property
@@ -130,7 +130,7 @@ class Leadership:
         if self._target != NOBODY and now_s >= self._target_until_s:
             self._target = NOBODY
         for to, progress in self._progress.items():
-            is_silent = now_s - progress.sent_s >= self._node.config.election_most_s
+            is_silent = now_s - progress.sent_s >= self._node.config.election_max_s
             if progress.stage is Stage.SNAPSHOT and is_silent:
                 self._send_piece(to, progress, now_s)
         if now_s >= self._next_beat_s:
@@ -298,7 +298,7 @@ class Leadership:
 
     def _hears_majority(self, now_s: float) -> bool:
         voters = self._node.configuration.voters
-        since_s = now_s - self._node.config.election_most_s
+        since_s = now_s - self._node.config.election_max_s
         heard = sum(voter == self._node.node_id or self.heard_s(voter) > since_s for voter in voters)
         return heard > len(voters) // 2
 

@@ -315,8 +315,8 @@ class RaftNode:
             self._election_s = now_s
 
     def _await_election(self, now_s: float) -> None:
-        least, most = self.config.election_least_s, self.config.election_most_s
-        self._election_s = now_s + least + (most - least) * self._random.random()
+        minimum, maximum = self.config.election_min_s, self.config.election_max_s
+        self._election_s = now_s + minimum + (maximum - minimum) * self._random.random()
 
     def _begin_alone(self, now_s: float) -> None:
         """The only voter becomes the leader without an election.
@@ -348,7 +348,7 @@ class RaftNode:
 
     def _hears_leader(self, now_s: float) -> bool:
         """Whether this node leads, or has heard from the leader within the shortest election time."""
-        return self._leadership is not None or now_s < self._leader_heard_s + self.config.election_least_s
+        return self._leadership is not None or now_s < self._leader_heard_s + self.config.election_min_s
 
     def _may_campaign(self) -> bool:
         """Whether this node may start an election.
@@ -412,8 +412,8 @@ class RaftNode:
         )
 
     def _vote_came(self, response: VoteResponse, now_s: float) -> None:
-        wanted = Role.PRE_CANDIDATE if response.is_pre else Role.CANDIDATE
-        if self.role is not wanted or response.sender not in self.configuration.voters:
+        requested = Role.PRE_CANDIDATE if response.is_pre else Role.CANDIDATE
+        if self.role is not requested or response.sender not in self.configuration.voters:
             return
         if response.is_pre and response.is_granted and response.term != self.term + 1:
             return

@@ -9,8 +9,8 @@ from typing import Any, Protocol
 
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.framed_connection import FramedConnection
-from walrusmq.consensus.transport.framing import RequestStart, answer_frame, read_request
-from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
+from walrusmq.consensus.transport.framing import RequestStart, read_request, response_frame
+from walrusmq.consensus.transport.hello import AcceptorHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits
 from walrusmq.consensus.transport.raft_messages import from_wire
 from walrusmq.consensus.transport.receiver import Receiver
@@ -34,7 +34,7 @@ MAX_ERROR_CHARACTERS = 1000
 class Owner(Protocol):
     """What a connection needs from the acceptor."""
 
-    identity: Identity
+    identity: HelloIdentity
     now_ms: Callable[[], float]
 
     def opened(self, connection: AcceptedConnection) -> None: ...
@@ -127,8 +127,10 @@ class AcceptedConnection(FramedConnection):
             self._take_raft_messages(request, api, start, peer)
         elif self._is_full(is_urgent=api.is_urgent):
             code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
-            answer = api.response(error_code=code, error_message="too many requests of this connection are in progress")
-            self._answer(api, start.correlation_id, answer)
+            response = api.response(
+                error_code=code, error_message="too many requests of this connection are in progress"
+            )
+            self._answer(api, start.correlation_id, response)
         else:
             self._begin(request, api, start, peer)
 
@@ -167,7 +169,7 @@ class AcceptedConnection(FramedConnection):
 
     def _answer(self, api: InternalApi, correlation_id: int, answer: Any) -> None:
         assert self.peer is not None
-        self.write(answer_frame(correlation_id, codec(api.response, self.peer.version).encode(answer)))
+        self.write(response_frame(correlation_id, codec(api.response, self.peer.version).encode(answer)))
 
     async def finish(self) -> None:
         """Wait until no request is in progress."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from walrusmq.consensus.transport.accepted_connection import AcceptedConnection
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.errors import IdTaken, SecretNeeded, StaleIncarnation, TooManyJoining
-from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
+from walrusmq.consensus.transport.hello import AcceptorHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
@@ -35,7 +35,7 @@ class Acceptor:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: HelloIdentity,
         secret: Secret | None,
         receiver: Receiver,
         limits: TransportLimits,

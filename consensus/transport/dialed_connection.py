@@ -19,7 +19,7 @@ from walrusmq.consensus.transport.errors import (
 )
 from walrusmq.consensus.transport.exchange import Exchange
 from walrusmq.consensus.transport.framed_connection import FramedConnection
-from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_answer, request_frame
+from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_response, request_frame
 from walrusmq.consensus.transport.hello import DialerHello, Peer
 from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
@@ -53,7 +53,7 @@ class Call(NamedTuple):
     """A sent request, and the future for its response if somebody waits."""
 
     kind: Kind
-    answer_codec: Codec[Any]
+    response_codec: Codec[Any]
     answer: asyncio.Future[Any] | None
 
 
@@ -82,14 +82,14 @@ class DialedConnection(FramedConnection):
         self._limits = limits
         self._max_frame_bytes = limits.frame_bytes(purpose)
         self._batch_bytes = min(BATCH_BYTES, self._max_frame_bytes - BATCH_START_BYTES)
-        self._most_outstanding = {
+        self._max_outstanding = {
             Kind.REQUEST: limits.outstanding_requests,
             Kind.URGENT_REQUEST: limits.urgent_requests,
             Kind.BATCH: limits.unacknowledged_batches,
             Kind.PING: 1,
         }
         self._outstanding = dict.fromkeys(Kind, 0)
-        self._exchange: Exchange[Call] = Exchange(sum(self._most_outstanding.values()))
+        self._exchange: Exchange[Call] = Exchange(sum(self._max_outstanding.values()))
         self._outbox: Outbox[Message] = Outbox(limits.queued_messages, limits.queued_bytes)
         self._is_flush_due = False
         self._keepalive = Keepalive(times.silence_ms(purpose), times.idle_ping_ms, times.check_ms, now_ms)
@@ -108,16 +108,16 @@ class DialedConnection(FramedConnection):
         if self._peer is None:
             self._greet(frame)
             return
-        correlation_id, body = read_answer(frame)
+        correlation_id, body = read_response(frame)
         call = self._exchange.answered(correlation_id)
         self._outstanding[call.kind] -= 1
-        answer, end = call.answer_codec.decode(frame, body)
+        response, end = call.response_codec.decode(frame, body)
         if end != len(frame):
             raise MalformedMessage(f"{len(frame) - end} bytes follow the answer to request {correlation_id}")
         if call.kind is Kind.BATCH:
             self._flush()
         if call.answer is not None and not call.answer.done():
-            call.answer.set_result(answer)
+            call.answer.set_result(response)
 
     def _greet(self, frame: memoryview) -> None:
         try:
@@ -188,12 +188,12 @@ class DialedConnection(FramedConnection):
         kind = Kind.URGENT_REQUEST if api.is_urgent else Kind.REQUEST
         if self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} has not answered {self._outstanding[kind]} requests")
-        answer: asyncio.Future[Any] = self.loop.create_future()
-        self._write_request(kind, api, body, answer)
-        return answer
+        response: asyncio.Future[Any] = self.loop.create_future()
+        self._write_request(kind, api, body, response)
+        return response
 
     def _is_full(self, kind: Kind) -> bool:
-        return self._outstanding[kind] >= self._most_outstanding[kind]
+        return self._outstanding[kind] >= self._max_outstanding[kind]
 
     def _write_request(self, kind: Kind, api: InternalApi, body: bytes, answer: asyncio.Future[Any] | None) -> None:
         assert self._peer is not None

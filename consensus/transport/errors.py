@@ -37,7 +37,7 @@ class ConnectionLost(OutcomeUnknown):
     """The connection was closed before the response came."""
 
 
-class AnswerTimedOut(OutcomeUnknown):
+class ResponseTimedOut(OutcomeUnknown):
     """The request timed out."""
 
 

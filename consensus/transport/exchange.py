@@ -16,9 +16,9 @@ class Exchange(Generic[T]):
 
     __slots__ = ("_last_id", "_most", "_waiting")
 
-    def __init__(self, most: int, last_id: int = 0) -> None:
-        """``most`` requests may be unanswered. Ids continue after ``last_id``."""
-        self._most = most
+    def __init__(self, maximum: int, last_id: int = 0) -> None:
+        """``maximum`` requests may be unanswered. Ids continue after ``last_id``."""
+        self._most = maximum
         self._last_id = last_id
         self._waiting: dict[int, T] = {}
 

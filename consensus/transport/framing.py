@@ -24,13 +24,13 @@ PREFIX_BYTES = 4
 _SIZE = Struct(">i")
 _API_KEY = Struct(">h")
 _REQUEST_START = Struct(">ihhihb")
-_ANSWER_START = Struct(">iib")
-LEAST_FRAME_BYTES = _ANSWER_START.size - PREFIX_BYTES
+_RESPONSE_START = Struct(">iib")
+MIN_FRAME_BYTES = _RESPONSE_START.size - PREFIX_BYTES
 REQUEST_HEADER_BYTES = _REQUEST_START.size - PREFIX_BYTES
 MAX_CORRELATION_ID = 0x7FFF_FFFF
 
 _decode_request_header = codec(RequestHeader, 2).decode
-_decode_answer_header = codec(ResponseHeader, 1).decode
+_decode_response_header = codec(ResponseHeader, 1).decode
 
 
 class RequestStart(NamedTuple):
@@ -48,9 +48,9 @@ def request_frame(api_key: int, api_version: int, correlation_id: int, body: byt
     return _REQUEST_START.pack(size, api_key, api_version, correlation_id, -1, 0) + body
 
 
-def answer_frame(correlation_id: int, body: bytes) -> bytes:
+def response_frame(correlation_id: int, body: bytes) -> bytes:
     """A whole answer."""
-    return _ANSWER_START.pack(LEAST_FRAME_BYTES + len(body), correlation_id, 0) + body
+    return _RESPONSE_START.pack(MIN_FRAME_BYTES + len(body), correlation_id, 0) + body
 
 
 def read_request(frame: Any) -> RequestStart:
@@ -62,9 +62,9 @@ def read_request(frame: Any) -> RequestStart:
     return RequestStart(header.api_key, header.api_version, header.correlation_id, end)
 
 
-def read_answer(frame: Any) -> tuple[int, int]:
+def read_response(frame: Any) -> tuple[int, int]:
     """The correlation id of an answer, and where its body starts. Raises MalformedMessage."""
-    header, end = _decode_answer_header(frame)
+    header, end = _decode_response_header(frame)
     return header.correlation_id, end
 
 
@@ -117,7 +117,7 @@ class FrameReader:
 
     def _size_at(self, position: int) -> int:
         (size,) = _SIZE.unpack_from(self._buffer, position)
-        if LEAST_FRAME_BYTES <= size <= self.max_frame_bytes:
+        if MIN_FRAME_BYTES <= size <= self.max_frame_bytes:
             return int(size)
         foreign = foreign_protocol(bytes(self._buffer[position : self._have][:8])) if self._is_first else None
         if foreign is not None:

@@ -27,7 +27,7 @@ from walrusmq.consensus.transport.errors import (
     WrongSecret,
     hello_refused,
 )
-from walrusmq.consensus.transport.framing import answer_frame, read_answer, read_request, request_frame
+from walrusmq.consensus.transport.framing import read_request, read_response, request_frame, response_frame
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Role, Secret
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -45,7 +45,7 @@ _PROOF_ID = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class HelloIdentity:
     """Who a node says it is. Until it has joined, ``node_id`` is -1 and ``cluster_id`` is None.
 
     ``incarnation`` is 0 before the node has registered; ``start_id``, 16 bytes, is generated at each start of the
@@ -82,7 +82,7 @@ class DialerHello:
     """The dialing side. ``start`` gives the first frame, ``received`` takes the responses; then ``peer`` is set."""
 
     def __init__(
-        self, identity: Identity, purpose: Purpose, expected_node_id: int, secret: Secret | None, nonce: bytes
+        self, identity: HelloIdentity, purpose: Purpose, expected_node_id: int, secret: Secret | None, nonce: bytes
     ) -> None:
         """An ``expected_node_id`` of -1 accepts any node. ``nonce`` is 32 bytes that were never used before."""
         assert len(nonce) == NONCE_BYTES
@@ -118,7 +118,7 @@ class DialerHello:
 
     def received(self, frame: Any) -> bytes | None:
         """Handle a response. Returns the next frame, if there is one. Raises HelloRefused, MalformedMessage."""
-        correlation_id, body = read_answer(frame)
+        correlation_id, body = read_response(frame)
         if self._answer is None:
             return self._hello_answered(correlation_id, frame[body:])
         self._proof_answered(correlation_id, frame[body:])
@@ -126,11 +126,11 @@ class DialerHello:
 
     def _hello_answered(self, correlation_id: int, body: Any) -> bytes | None:
         _expect(correlation_id, _HELLO_ID)
-        answer = _decode(HelloResponse, body)
-        if answer.error_code != HelloError.NONE:
-            raise hello_refused(answer.error_code, answer.error_message)
-        self._check(answer)
-        self._answer = answer
+        response = _decode(HelloResponse, body)
+        if response.error_code != HelloError.NONE:
+            raise hello_refused(response.error_code, response.error_message)
+        self._check(response)
+        self._answer = response
         self._answer_body = bytes(body)
         if self._secret is None:
             self._done(is_proven=False)
@@ -160,17 +160,19 @@ class DialerHello:
         assert self._secret is not None
         if self.peer is not None:
             raise MalformedMessage("an unexpected response")
-        answer = _decode(HelloProofResponse, body)
-        if answer.error_code != HelloError.NONE:
-            raise hello_refused(answer.error_code, answer.error_message)
-        if not self._secret.is_proven(answer.proof, Role.ACCEPTOR, self._hello, self._answer_body):
+        response = _decode(HelloProofResponse, body)
+        if response.error_code != HelloError.NONE:
+            raise hello_refused(response.error_code, response.error_message)
+        if not self._secret.is_proven(response.proof, Role.ACCEPTOR, self._hello, self._answer_body):
             raise WrongSecret("the other node has a different cluster.secret: it may belong to another cluster")
         self._done(is_proven=True)
 
     def _done(self, *, is_proven: bool) -> None:
-        answer = self._answer
-        assert answer is not None
-        self.peer = Peer(answer.node_id, answer.incarnation, answer.start_id, self._purpose, answer.version, is_proven)
+        response = self._answer
+        assert response is not None
+        self.peer = Peer(
+            response.node_id, response.incarnation, response.start_id, self._purpose, response.version, is_proven
+        )
 
 
 class AcceptorHello:
@@ -179,7 +181,9 @@ class AcceptorHello:
     After a refusal, the caller sends the response and closes the connection.
     """
 
-    def __init__(self, identity: Identity, secret: Secret | None, nonce: bytes, admit: Callable[[Peer], None]) -> None:
+    def __init__(
+        self, identity: HelloIdentity, secret: Secret | None, nonce: bytes, admit: Callable[[Peer], None]
+    ) -> None:
         """``admit`` is called last, once the peer is authenticated. It may raise HelloRefused."""
         assert len(nonce) == NONCE_BYTES
         self.peer: Peer | None = None
@@ -201,13 +205,13 @@ class AcceptorHello:
         if start.api_version != HELLO_VERSION:
             raise MalformedMessage(f"version {start.api_version} of the hello isn't known")
         body = frame[start.body :]
-        answer = self._greet(body) if self._candidate is None else self._verify(body)
-        return answer_frame(start.correlation_id, answer)
+        response = self._greet(body) if self._candidate is None else self._verify(body)
+        return response_frame(start.correlation_id, response)
 
     def _greet(self, body: Any) -> bytes:
         me = self._identity
         hello = _decode(HelloRequest, body)
-        answer = HelloResponse(
+        response = HelloResponse(
             min_version=me.min_version,
             max_version=me.max_version,
             cluster_id=me.cluster_id,
@@ -219,17 +223,17 @@ class AcceptorHello:
         )
         try:
             candidate = self._check(hello)
-            answer.version = candidate.version
+            response.version = candidate.version
             if self._secret is None:
                 self._admit(candidate)
                 self.peer = candidate
         except HelloRefused as refusal:
             self.refusal = refusal
-            answer.error_code, answer.error_message = refusal.code, str(refusal)
+            response.error_code, response.error_message = refusal.code, str(refusal)
         else:
             self._candidate = candidate
         self._hello = bytes(body)
-        self._answer_body = codec(HelloResponse, HELLO_VERSION).encode(answer)
+        self._answer_body = codec(HelloResponse, HELLO_VERSION).encode(response)
         return self._answer_body
 
     def _check(self, hello: HelloRequest) -> Peer:
@@ -251,8 +255,8 @@ class AcceptorHello:
         if hello.has_secret != (self._secret is not None):
             with_one, without = (who, me) if hello.has_secret else (me, who)
             raise SecretNeeded(f"{with_one} has a cluster.secret and {without} has none: set the same one on all nodes")
-        told = Address(hello.listen_host or "", hello.listen_port)
-        says_reached_at = told if told.is_possible else None
+        reported = Address(hello.listen_host or "", hello.listen_port)
+        says_reached_at = reported if reported.is_possible else None
         is_proven = self._secret is not None
         return Peer(hello.node_id, hello.incarnation, hello.start_id, purpose, version, is_proven, says_reached_at)
 
@@ -260,7 +264,7 @@ class AcceptorHello:
         assert self._secret is not None
         assert self._candidate is not None
         request = _decode(HelloProofRequest, body)
-        answer = HelloProofResponse()
+        response = HelloProofResponse()
         try:
             if not self._secret.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body):
                 raise WrongSecret(
@@ -268,11 +272,11 @@ class AcceptorHello:
                 )
             self._admit(self._candidate)
             self.peer = self._candidate
-            answer.proof = self._secret.prove(Role.ACCEPTOR, self._hello, self._answer_body)
+            response.proof = self._secret.prove(Role.ACCEPTOR, self._hello, self._answer_body)
         except HelloRefused as refusal:
             self.refusal = refusal
-            answer.error_code, answer.error_message = refusal.code, str(refusal)
-        return codec(HelloProofResponse, HELLO_VERSION).encode(answer)
+            response.error_code, response.error_message = refusal.code, str(refusal)
+        return codec(HelloProofResponse, HELLO_VERSION).encode(response)
 
 
 def _purpose(hello: HelloRequest) -> Purpose:
@@ -302,7 +306,7 @@ def _expect(correlation_id: int, expected: int) -> None:
         raise MalformedMessage(f"an answer to request {correlation_id}, which wasn't sent")
 
 
-def _ranges(me: Identity, other: HelloRequest | HelloResponse) -> str:
+def _ranges(me: HelloIdentity, other: HelloRequest | HelloResponse) -> str:
     return (
         f"{me} speaks versions {me.min_version} to {me.max_version} between nodes, node {other.node_id}"
         f" {other.min_version} to {other.max_version}: upgrade the older one"

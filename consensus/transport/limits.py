@@ -78,8 +78,8 @@ class TransportTimes:
     check_ms: int = 50
     #: An accepted connection is closed after being silent this long. The other side pings more often.
     accepted_idle_ms: int = 10_000
-    reconnect_least_ms: int = 50
-    reconnect_most_ms: int = 2_000
+    reconnect_min_ms: int = 50
+    reconnect_max_ms: int = 2_000
     #: If a node with the same id was heard from this recently, it is alive, and the newcomer is refused. This is longer
     #: than the ping interval. A killed process closes its connections long before it is back.
     id_taken_ms: int = 2_500

@@ -71,10 +71,10 @@ class Link:
         name = f"{self.purpose.name.lower()} link to node {self.node_id}"
         self._task = asyncio.get_running_loop().create_task(self._run(), name=name)
 
-    def heard_of(self, told_address: Address | None) -> None:
+    def heard_of(self, announced_address: Address | None) -> None:
         """Retry immediately, because the node has been heard from. It may have announced a new address."""
-        if told_address is not None:
-            self._announced_address = told_address
+        if announced_address is not None:
+            self._announced_address = announced_address
         self._wake.set()
 
     def stop(self) -> None:

@@ -18,8 +18,8 @@ from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
-from walrusmq.consensus.transport.errors import AnswerTimedOut, PeerUnreachable
-from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, Identity, Peer
+from walrusmq.consensus.transport.errors import PeerUnreachable, ResponseTimedOut
+from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.link import Link
 from walrusmq.consensus.transport.raft_messages import purpose_of
@@ -46,7 +46,7 @@ class Transport:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: HelloIdentity,
         listen: Address,
         receiver: Receiver,
         *,
@@ -101,12 +101,12 @@ class Transport:
         await self._acceptor.stop()
 
     @property
-    def identity(self) -> Identity:
+    def identity(self) -> HelloIdentity:
         """Set what this node says about itself in further hellos. Existing connections don't learn of it."""
         return self._identity
 
     @identity.setter
-    def identity(self, identity: Identity) -> None:
+    def identity(self, identity: HelloIdentity) -> None:
         self._identity = self._acceptor.identity = identity
 
     def is_reached_at(self, address: Address) -> None:
@@ -124,13 +124,13 @@ class Transport:
         """
         if self._is_stopping:
             return
-        wanted = {node_id: address for node_id, address in peers.items() if node_id != self._identity.node_id}
+        requested = {node_id: address for node_id, address in peers.items() if node_id != self._identity.node_id}
         for node_id, links in list(self._links.items()):
-            if wanted.get(node_id) != links[Purpose.CONTROL].address:
+            if requested.get(node_id) != links[Purpose.CONTROL].address:
                 del self._links[node_id]
                 for link in links.values():
                     self._end(link)
-        for node_id, address in wanted.items():
+        for node_id, address in requested.items():
             if node_id not in self._links:
                 self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in LINKED}
 
@@ -140,7 +140,7 @@ class Transport:
         return [links[Purpose.CONTROL].last_address for links in self._links.values()]
 
     def _begin(self, node_id: int, address: Address, purpose: Purpose) -> Link:
-        backoff = Backoff(self._times.reconnect_least_ms, self._times.reconnect_most_ms, self._jitter)
+        backoff = Backoff(self._times.reconnect_min_ms, self._times.reconnect_max_ms, self._jitter)
         link = Link(node_id, address, purpose, self._dial, backoff, self._link_changed, self._is_expected)
         link.start()
         return link
@@ -252,12 +252,12 @@ class Transport:
 
 
 async def _call(connection: DialedConnection, request: Any, timeout_ms: float) -> Any:
-    answer = connection.call(request)
+    response = connection.call(request)
     try:
         async with asyncio.timeout(timeout_ms / 1000):
-            return await answer
+            return await response
     except TimeoutError:
-        raise AnswerTimedOut(f"{connection.peer_address} didn't answer in {timeout_ms:.0f} ms") from None
+        raise ResponseTimedOut(f"{connection.peer_address} didn't answer in {timeout_ms:.0f} ms") from None
 
 
 def _in_words(error: OSError) -> str:

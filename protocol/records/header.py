@@ -34,7 +34,7 @@ CODEC_AT = ATTRIBUTES_AT + 1
 MAX_TIMESTAMP_AT = 35
 MIN_RECORD_BYTES = 7
 """A record with neither key nor value nor headers: a byte each for length, attributes, two deltas, three counts."""
-_LEAST_END = HEADER_BYTES + MIN_RECORD_BYTES
+_MIN_END = HEADER_BYTES + MIN_RECORD_BYTES
 """The earliest possible end of the first record."""
 
 CODEC_MASK = 0x07
@@ -195,7 +195,7 @@ def _can_hold(batch: memoryview, size: int, count: int) -> bool:
     A batch of one record is then known to end where its record does.
     """
     smallest_rest = (count - 1) * MIN_RECORD_BYTES
-    if _LEAST_END + smallest_rest > size:
+    if _MIN_END + smallest_rest > size:
         return False
     first = batch[HEADER_BYTES]
     if first < 0x80:
@@ -204,7 +204,7 @@ def _can_hold(batch: memoryview, size: int, count: int) -> bool:
         end = HEADER_BYTES + 2 + (second << 6 | (first & 0x7F) >> 1)
     else:
         end = _first_record_end(batch)
-    if end < _LEAST_END or first & 1:
+    if end < _MIN_END or first & 1:
         return False
     return end == size if count == 1 else end + smallest_rest <= size
 

@@ -12,9 +12,9 @@ from struct import Struct
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_whole
-from walrusmq.segments.facts import OpenSegment
 from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, PartitionFolder
 from walrusmq.segments.log.small_files import unwrap, wrap
+from walrusmq.segments.segment import OpenSegment
 
 CHECKPOINT_INTERVAL_BYTES = 32 << 20
 """How much log a recovery may have to scan. That takes 50 ms, or 500 ms on a slow disk."""
@@ -28,7 +28,7 @@ _PARTITION = Struct(f"<{TOPIC_ID_BYTES}sI")
 
 
 @dataclass(frozen=True, slots=True)
-class TrustedPoint:
+class RecoveryPoint:
     """A batch boundary of an open segment, and what a scan from the start would have found out up to there.
 
     `producers` is an encoded snapshot of the producers at that point. Times are in ms; -1 stands for none.
@@ -60,15 +60,17 @@ class TrustedPoint:
         )
 
 
-def _decode(data: bytes, at: int) -> tuple[TrustedPoint, int]:
+def _decode(data: bytes, at: int) -> tuple[RecoveryPoint, int]:
     """The point that begins at `at`, and where it ends. The data passed the checksum of its file."""
     segment_id, first_offset, end_offset, position, max_timestamp, started_ms, size = _POINT.unpack_from(data, at)
     at += _POINT.size
     producers = data[at : at + size]
-    return TrustedPoint(segment_id, first_offset, end_offset, position, max_timestamp, started_ms, producers), at + size
+    return RecoveryPoint(
+        segment_id, first_offset, end_offset, position, max_timestamp, started_ms, producers
+    ), at + size
 
 
-def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> TrustedPoint | None:
+def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> RecoveryPoint | None:
     """The segment's last checkpoint, or None if it is missing or invalid. Raises OSError."""
     data = read_whole(files, folder.file(segment_id, CHECKPOINT))
     payload = unwrap(_CHECKPOINT_KIND, _VERSION, data) if data else None
@@ -78,13 +80,13 @@ def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, firs
     return point if (point.segment_id, point.first_offset) == (segment_id, first_offset) else None
 
 
-def write_checkpoint(files: Files, folder: PartitionFolder, point: TrustedPoint) -> None:
+def write_checkpoint(files: Files, folder: PartitionFolder, point: RecoveryPoint) -> None:
     """Replace the segment's checkpoint. The log must be synced up to `point`. Raises OSError."""
     path = folder.file(point.segment_id, CHECKPOINT)
     write_whole(files, path, wrap(_CHECKPOINT_KIND, _VERSION, point.encode()))
 
 
-Points = dict[tuple[bytes, int], TrustedPoint]
+Points = dict[tuple[bytes, int], RecoveryPoint]
 """The exact ends of partitions by (topic id, partition)."""
 
 

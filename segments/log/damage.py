@@ -27,7 +27,7 @@ _EPOCH_AND_MAGIC = Struct(">ib")
 _EPOCH_AT = 12
 
 
-class Stretch(NamedTuple):
+class ByteRange(NamedTuple):
     """A byte range in a log."""
 
     start: int
@@ -67,16 +67,16 @@ def scan_in_order(read: Read, position: int, end: int, next_offset: int) -> Iter
         yield at, header
 
 
-def find_damage(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> list[Stretch]:
+def find_damage(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> list[ByteRange]:
     """Find the damaged ranges that are followed by intact batches, from the `position` where a scan stopped.
 
     If there are none, the log ends in a torn tail. Raises OSError.
     """
     if position:  # after metadata was lost, the batches' epoch may differ from the segment's
         place = place._replace(leader_epoch=parse_header(read(HEADER_BYTES, 0)).partition_leader_epoch)
-    stretches: list[Stretch] = []
+    ranges: list[ByteRange] = []
     while (following := next_whole_batch(read, position, end, next_offset, place)) is not None:
-        stretches.append(Stretch(position, following))
+        ranges.append(ByteRange(position, following))
         try:
             for _, header in scan_in_order(read, following, end, next_offset):
                 next_offset = header.last_offset + 1
@@ -84,7 +84,7 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
             position = damage.position
         else:
             break
-    return stretches
+    return ranges
 
 
 def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
@@ -144,7 +144,7 @@ def _checksum(read: Read, position: int, end: int) -> int:
     return checksum
 
 
-def take_out(files: Files, path: str, stretches: Sequence[Stretch], kept_path: str) -> None:
+def take_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
     """Rewrite a log without these ranges, and save their bytes to `kept_path`. Raises OSError.
 
     A crash leaves either the old log or the new one.
@@ -152,23 +152,23 @@ def take_out(files: Files, path: str, stretches: Sequence[Stretch], kept_path: s
     fd = files.open(path)
     try:
         size = files.size(fd)
-        _copy(files, fd, stretches, kept_path)
-        if stretches[0].end == size:
-            files.ftruncate(fd, stretches[0].start)
+        _copy(files, fd, ranges, kept_path)
+        if ranges[0].end == size:
+            files.ftruncate(fd, ranges[0].start)
             return
-        starts = [0, *(stretch.end for stretch in stretches)]
-        ends = [*(stretch.start for stretch in stretches), size]
-        _copy(files, fd, list(map(Stretch, starts, ends)), path + UNFINISHED)
+        starts = [0, *(batch_range.end for batch_range in ranges)]
+        ends = [*(batch_range.start for batch_range in ranges), size]
+        _copy(files, fd, list(map(ByteRange, starts, ends)), path + UNFINISHED)
     finally:
         files.close(fd)
     files.replace(path + UNFINISHED, path)
 
 
-def _copy(files: Files, source: int, stretches: Sequence[Stretch], path: str) -> None:
+def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> None:
     fd = files.open(path, create=True)
     try:
         position = 0
-        for start, end in stretches:
+        for start, end in ranges:
             for at in range(start, end, COPY_BYTES):
                 piece = files.pread(source, min(COPY_BYTES, end - at), at)
                 write_exactly(files, fd, piece, position)

@@ -12,7 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 
 from walrusmq.protocol.records.header import BatchHeader
-from walrusmq.segments.facts import NO_TIMESTAMP
+from walrusmq.segments.segment import NO_TIMESTAMP
 
 INDEX_INTERVAL_BYTES = 4096
 """The minimum distance between two entries. A lookup then scans one page or one batch."""

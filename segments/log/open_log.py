@@ -9,13 +9,13 @@ from contextlib import suppress
 from dataclasses import replace
 
 from walrusmq.runtime.files import Buffer, Files
-from walrusmq.segments.facts import NO_TIMESTAMP, OpenSegment
-from walrusmq.segments.log.checkpoint import TrustedPoint, write_checkpoint
+from walrusmq.segments.log.checkpoint import RecoveryPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.producers import Snapshot, encode_snapshot
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment
 
 
 class OpenLog:
@@ -26,7 +26,6 @@ class OpenLog:
         "_pwrite",
         "checkpoint_position",
         "end_offset",
-        "facts",
         "file",
         "file_error",
         "folder",
@@ -38,6 +37,7 @@ class OpenLog:
         "indexes",
         "is_rewound",
         "position",
+        "segment",
         "started_ms",
         "sync_error",
         "synced_max_timestamp",
@@ -46,19 +46,19 @@ class OpenLog:
         "unwritten_producers",
     )
 
-    def __init__(self, facts: OpenSegment, folder: PartitionFolder, file: LogFile, files: Files) -> None:
-        self.facts = facts
+    def __init__(self, segment: OpenSegment, folder: PartitionFolder, file: LogFile, files: Files) -> None:
+        self.segment = segment
         self.file = file
         self._files = files
         self._pwrite: Callable[[int, Buffer, int], int] = files.pwrite
         self.folder = folder
-        self.indexes = SegmentIndexes(facts.first_offset)
-        self.index_files = IndexFiles(files, folder, facts.id)
-        self.end_offset = facts.first_offset
+        self.indexes = SegmentIndexes(segment.first_offset)
+        self.index_files = IndexFiles(files, folder, segment.id)
+        self.end_offset = segment.first_offset
         """The offset that the next batch gets."""
         self.position = 0
         """Where the next batch goes."""
-        self.synced_offset = facts.first_offset
+        self.synced_offset = segment.first_offset
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
         self.checkpoint_position = 0
@@ -82,16 +82,16 @@ class OpenLog:
         self.sync_error: OSError | None = None
         """Why this file is never synced again: set once, on the commit thread."""
 
-    def resume(self, point: TrustedPoint) -> None:
+    def resume(self, point: RecoveryPoint) -> None:
         """Resume at `point`, up to which the log was synced."""
         self.end_offset = self.synced_offset = point.end_offset
         self.position = self.synced_position = self.checkpoint_position = point.position
         self.started_ms = point.started_ms
         self.indexes.max_timestamp = self.synced_max_timestamp = point.max_timestamp
 
-    def ends_at(self, point: TrustedPoint) -> bool:
+    def ends_at(self, point: RecoveryPoint) -> bool:
         """Whether `point` belongs to this log, and its file ends exactly there. Raises OSError."""
-        return point.is_about(self.facts) and (self._files.size_of(self.file.path) or 0) == point.position
+        return point.is_about(self.segment) and (self._files.size_of(self.file.path) or 0) == point.position
 
     def skip_to(self, offset: int) -> None:
         """Advance to at least `offset`, because earlier entries were deleted and their offsets can't be reused.
@@ -165,11 +165,11 @@ class OpenLog:
             self.folders_to_sync = ()
             self.folder.is_durable = True
 
-    def end_point(self) -> TrustedPoint:
+    def end_point(self) -> RecoveryPoint:
         """The present end, without producers. It can be trusted once it is synced."""
-        return TrustedPoint(
-            segment_id=self.facts.id,
-            first_offset=self.facts.first_offset,
+        return RecoveryPoint(
+            segment_id=self.segment.id,
+            first_offset=self.segment.first_offset,
             end_offset=self.end_offset,
             position=self.position,
             max_timestamp=self.indexes.max_timestamp,
@@ -177,7 +177,7 @@ class OpenLog:
             producers=b"",
         )
 
-    def write_checkpoint(self, blocks: IndexBlocks, point: TrustedPoint, producers: Snapshot) -> None:
+    def write_checkpoint(self, blocks: IndexBlocks, point: RecoveryPoint, producers: Snapshot) -> None:
         """On the file thread, write a checkpoint at `point`, which must be synced. Raises OSError."""
         self.index_files.write(blocks)
         write_checkpoint(self._files, self.folder, replace(point, producers=encode_snapshot(producers)))

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.set_aside import path_aside
+from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -105,17 +105,20 @@ class PartitionFolder:
         """The segments that have any file. Raises OSError."""
         return {parsed[0] for name in self._files.listdir(self.path) if (parsed := _parse_file_name(name)) is not None}
 
-    def rename_log(self, segment_id: int, generation: int, wanted: int) -> None:
+    def rename_log(self, segment_id: int, generation: int, requested: int) -> None:
         """Give a segment's log the number of another generation; its indexes are rebuilt. Raises OSError."""
         self.remove_file(segment_id, CHECKPOINT)
         for suffix in (INDEX, TIMES):
             self.remove_file(segment_id, suffix, generation)
-            self.remove_file(segment_id, suffix, wanted)
-        self._files.replace(self.file(segment_id, LOG, generation), self.file(segment_id, LOG, wanted))
+            self.remove_file(segment_id, suffix, requested)
+        self._files.replace(self.file(segment_id, LOG, generation), self.file(segment_id, LOG, requested))
         self._files.sync_folder(self.path)
 
     def remove_leftovers(
-        self, sealed: Sequence[SealedSegment], open_id: int, holds: Callable[[SealedSegment], bool] = lambda facts: True
+        self,
+        sealed: Sequence[SealedSegment],
+        open_id: int,
+        holds: Callable[[SealedSegment], bool] = lambda segment: True,
     ) -> None:
         """Remove files of segments that aren't in the chain any more, and unfinished files. Raises OSError.
 
@@ -123,7 +126,7 @@ class PartitionFolder:
         Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. `holds` says
         which segments should be on this node.
         """
-        generations = {facts.id: facts.generation for facts in sealed}
+        generations = {segment.id: segment.generation for segment in sealed}
         for name in self._files.listdir(self.path):
             path = f"{self.path}/{name}"
             if name.endswith(UNFINISHED):
@@ -149,8 +152,8 @@ class PartitionFolder:
 
     def _has_all(self, sealed: Iterable[SealedSegment]) -> bool:
         return all(
-            (self._files.size_of(self.file(facts.id, LOG, facts.generation)) or 0) >= facts.size_bytes
-            for facts in sealed
+            (self._files.size_of(self.file(segment.id, LOG, segment.generation)) or 0) >= segment.size_bytes
+            for segment in sealed
         )
 
     def remove_segments(self, segments: Iterable[tuple[int, int]]) -> None:

@@ -13,11 +13,11 @@ from struct import Struct
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_whole
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producers import Producers, Snapshot, decode_snapshot, encode_snapshot
 from walrusmq.segments.log.small_files import unwrap, wrap
+from walrusmq.segments.segment import SealedSegment
 
 _KIND = b"WQpr"
 _VERSION = 1
@@ -38,7 +38,7 @@ def write_producers(
 def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
     """Write the state at the open segment's first offset, or keep it until that can be done."""
     try:
-        write_producers(files, log.folder, log.facts.id, log.facts.first_offset, snapshot)
+        write_producers(files, log.folder, log.segment.id, log.segment.first_offset, snapshot)
         files.sync_folder(log.folder.path)
         log.unwritten_producers = None
     except OSError as error:
@@ -62,32 +62,32 @@ def load_producers(
 
     `sealed` is the chain before it. Raises OSError.
     """
-    folder, segment = log.folder, log.facts
+    folder, segment = log.folder, log.segment
     snapshot = read_producers(files, folder, segment.id, segment.first_offset)
     begin = len(sealed)
     while snapshot is None and begin > 0:
         begin -= 1
         snapshot = read_producers(files, folder, sealed[begin].id, sealed[begin].first_offset)
     producers.restore(snapshot or [])
-    for facts in sealed[begin:]:
-        _observe(files, folder, facts, producers, now_ms)
+    for info in sealed[begin:]:
+        _observe(files, folder, info, producers, now_ms)
     if begin == len(sealed):
         return False
     save_producers(files, log, producers.snapshot(now_ms))
     return True
 
 
-def _observe(files: Files, folder: PartitionFolder, facts: SealedSegment, producers: Producers, now_ms: int) -> None:
-    if not facts.size_bytes:
+def _observe(files: Files, folder: PartitionFolder, segment: SealedSegment, producers: Producers, now_ms: int) -> None:
+    if not segment.size_bytes:
         return
-    path = folder.file(facts.id, LOG, facts.generation)
+    path = folder.file(segment.id, LOG, segment.generation)
     try:
         fd = files.open(path)
     except FileNotFoundError:
         logger.error("%s is missing: the sequence numbers in it are lost", path)
         return
     try:
-        for _, header in scan_headers(partial(files.pread, fd), 0, min(files.size(fd), facts.size_bytes)):
+        for _, header in scan_headers(partial(files.pread, fd), 0, min(files.size(fd), segment.size_bytes)):
             producers.observe(header, now_ms)
     except DamagedLog as damage:
         logger.error("%s is damaged, and the sequence numbers after that are lost: %s", path, damage)

@@ -326,19 +326,19 @@ class Producers:
             state = states[producer_id]
             return state.last_seen_ms > expired, rank[state.sender], state.last_seen_ms
 
-        wanted = 1 + len(states) // FORGOTTEN_SHARE
+        requested = 1 + len(states) // FORGOTTEN_SHARE
         self._forget(
             producer_id
             for place, producer_id in enumerate(sorted(states, key=order))
-            if place < wanted or states[producer_id].last_seen_ms <= expired
+            if place < requested or states[producer_id].last_seen_ms <= expired
         )
 
     def _forget_refusals(self) -> None:
         """Evict the oldest refusals of the sender that has the most. Unknown producers count as one sender."""
         states = self._states
         senders = {each: states[each].sender if each in states else UNKNOWN_SENDER for each in self._refusals}
-        ((most, count),) = Counter(senders.values()).most_common(1)
-        theirs = (producer_id for producer_id, sender in senders.items() if sender == most)
+        ((maximum, count),) = Counter(senders.values()).most_common(1)
+        theirs = (producer_id for producer_id, sender in senders.items() if sender == maximum)
         for producer_id in islice(theirs, 1 + count // FORGOTTEN_SHARE):
             del self._refusals[producer_id]
 

@@ -15,15 +15,15 @@ from functools import partial
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
-from walrusmq.segments.facts import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.log.checkpoint import TrustedPoint, read_checkpoint
-from walrusmq.segments.log.damage import COPY_BYTES, LogPlace, Stretch, find_damage, scan_in_order, take_out
+from walrusmq.segments.log.checkpoint import RecoveryPoint, read_checkpoint
+from walrusmq.segments.log.damage import COPY_BYTES, ByteRange, LogPlace, find_damage, scan_in_order, take_out
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producers import Producers, decode_snapshot
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -83,7 +83,7 @@ class LogRecovery:
         """Offsets up to here have been assigned, however little of the log is left."""
         self.recovery = Recovery(was_clean=False)
 
-    def trust(self, point: TrustedPoint) -> None:
+    def trust(self, point: RecoveryPoint) -> None:
         """Load what belongs to a log that ends at `point`: its indexes and producers. Raises OSError."""
         if not point.position:
             self._producers.restore(decode_snapshot(point.producers))
@@ -131,7 +131,7 @@ class LogRecovery:
         if limit is None:
             log.skip_to(self._synced_offset)
 
-    def _damage(self, read: Read, end: int) -> list[Stretch]:
+    def _damage(self, read: Read, end: int) -> list[ByteRange]:
         """The damaged ranges where the scan stopped. Empty if only a torn tail is left.
 
         After a power loss there may be intact batches after a hole even though nothing is damaged. They were never
@@ -141,11 +141,11 @@ class LogRecovery:
         log = self._log
         if log.position == end:
             return []
-        place = LogPlace(log.facts.first_offset, log.facts.leader_epoch)
+        place = LogPlace(log.segment.first_offset, log.segment.leader_epoch)
         damage = find_damage(read, log.position, end, log.end_offset, place)
-        return [Stretch(log.position, end)] if damage and self._has_lost_power else damage
+        return [ByteRange(log.position, end)] if damage and self._has_lost_power else damage
 
-    def _scan_without(self, damage: list[Stretch], begin: int) -> None:
+    def _scan_without(self, damage: list[ByteRange], begin: int) -> None:
         """Remove the damaged ranges, and resume the scan at the first of them."""
         log, files, recovery = self._log, self._files, self.recovery
         kept_path = self._folder.path_aside(self._path)
@@ -159,7 +159,7 @@ class LogRecovery:
             self._finish(fd, begin, size)
         finally:
             files.close(fd)
-        recovery.damaged_bytes = sum(stretch.end - stretch.start for stretch in damage)
+        recovery.damaged_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error(
             "%s (%s) is damaged at byte %d, after offset %d (%s): %d bytes can't be read and are kept in %s; %s",
             self._path,
@@ -185,7 +185,7 @@ class LogRecovery:
 
         After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """
-        segment_id = self._log.facts.id
+        segment_id = self._log.segment.id
         has_failed = self._files.exists(self._folder.file(segment_id, UNSYNCED))
         if has_failed:
             for position in range(begin, self._log.position, COPY_BYTES):
@@ -197,9 +197,9 @@ class LogRecovery:
         if has_failed:
             self._folder.remove_file(segment_id, UNSYNCED)
 
-    def _checkpoint(self, end: int) -> TrustedPoint | None:
-        facts = self._log.facts
-        point = read_checkpoint(self._files, self._folder, facts.id, facts.first_offset)
+    def _checkpoint(self, end: int) -> RecoveryPoint | None:
+        segment = self._log.segment
+        point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
         if point is not None and point.position > end:
             logger.error(
                 "%s (%s) has %d bytes, and %d were synced: entries up to offset %d are lost. If there is a copy of the"
@@ -217,15 +217,15 @@ class LogRecovery:
 
     def _note_missing(self) -> None:
         """Handle a missing log. If it ever existed, clients must be able to detect the loss."""
-        folder, facts = self._folder, self._log.facts
-        if self._has_lost_power or not folder.had_log(facts.id):
+        folder, segment = self._folder, self._log.segment
+        if self._has_lost_power or not folder.had_log(segment.id):
             return
         logger.error(
             "%s (%s) is gone, with all its records: the partition continues at offset %d. If there is a copy of the "
             "file, put it back and start again",
             self._path,
             folder.topic,
-            facts.first_offset,
+            segment.first_offset,
         )
         self.recovery.has_lost = True
 
@@ -233,11 +233,11 @@ class LogRecovery:
         if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):
             self.recovery.rebuilt.append("producers")
 
-    def _begin_at(self, point: TrustedPoint, read: Read) -> None:
+    def _begin_at(self, point: RecoveryPoint, read: Read) -> None:
         log = self._log
         log.resume(point)
-        log.index_files = IndexFiles(self._files, self._folder, log.facts.id)
-        log.indexes, covered = log.index_files.load(log.facts.first_offset, point.position)
+        log.index_files = IndexFiles(self._files, self._folder, log.segment.id)
+        log.indexes, covered = log.index_files.load(log.segment.first_offset, point.position)
         if log.index_files.are_behind(point.position):
             self.recovery.rebuilt.append("indexes")
         if covered < point.position:

@@ -16,14 +16,14 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog, Read
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.files import Files
-from walrusmq.segments.facts import SealedSegment
-from walrusmq.segments.log.damage import LogPlace, Stretch, find_damage, scan_in_order, take_out
+from walrusmq.segments.log.damage import ByteRange, LogPlace, find_damage, scan_in_order, take_out
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.recovery import complete_indexes
+from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -55,17 +55,17 @@ class SealedLog:
         "_folder",
         "_is_checked",
         "_is_rebuilding",
+        "_is_suspect",
         "_must_verify",
-        "_was_doubted",
         "end_offset",
-        "facts",
         "file",
+        "segment",
         "size_bytes",
     )
 
     def __init__(
         self,
-        facts: SealedSegment,
+        segment: SealedSegment,
         file: LogFile,
         folder: PartitionFolder,
         files: Files,
@@ -74,7 +74,7 @@ class SealedLog:
         *,
         is_suspect: bool = False,
     ) -> None:
-        self.facts = facts
+        self.segment = segment
         self.file = file
         self._folder = folder
         self._files = files
@@ -83,10 +83,10 @@ class SealedLog:
         self._must_verify = is_suspect
         self._is_checked = False
         self._is_rebuilding = False
-        self._was_doubted = False
-        self.end_offset = facts.end_offset
+        self._is_suspect = False
+        self.end_offset = segment.end_offset
         """The offset after the last readable one. This is the segment's end unless it is damaged."""
-        self.size_bytes = facts.size_bytes
+        self.size_bytes = segment.size_bytes
         """The bytes that can be read."""
 
     def indexes(self) -> SegmentIndexes:
@@ -100,10 +100,10 @@ class SealedLog:
             self._cache.put(self, indexes)
         return indexes
 
-    def doubt(self) -> None:
+    def mark_suspect(self) -> None:
         """A read found invalid data, so verify the whole log at the next read. This happens only once."""
-        if not self._was_doubted:
-            self._was_doubted = self._must_verify = True
+        if not self._is_suspect:
+            self._is_suspect = self._must_verify = True
             self._cache.remove(self)
 
     def adopt(self, log: OpenLog) -> None:
@@ -122,10 +122,10 @@ class SealedLog:
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
         if not self._is_checked:
             self._check_size()
-        index_files = IndexFiles(self._files, self._folder, self.facts.id, self.facts.generation)
-        indexes, covered = index_files.load(self.facts.first_offset, self.size_bytes)
+        index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
+        indexes, covered = index_files.load(self.segment.first_offset, self.size_bytes)
         if covered == self.size_bytes and not self._must_verify:
-            indexes.max_timestamp = self.facts.max_timestamp
+            indexes.max_timestamp = self.segment.max_timestamp
             return indexes
         if index_files.are_behind(self.size_bytes):
             logger.warning("%s: rebuilding its index from the log", self.file.path)
@@ -152,12 +152,12 @@ class SealedLog:
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> _Rebuilt:
         """On any thread: read the log, and put the indexes on the disk again. Raises OSError."""
         if not self.size_bytes:
-            return _Rebuilt(indexes, self.facts.first_offset, 0)
+            return _Rebuilt(indexes, self.segment.first_offset, 0)
         fd = self._files.open(self.file.path)
         try:
             read = partial(self._files.pread, fd)
             if self._must_verify:
-                index_files = IndexFiles(self._files, self._folder, self.facts.id, self.facts.generation)
+                index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
                 rebuilt = self._verify(read, self.size_bytes)
             else:
                 complete_indexes(indexes, read, self.size_bytes, self.file.path)
@@ -172,27 +172,27 @@ class SealedLog:
         return rebuilt
 
     def _verify(self, read: Read, size_bytes: int) -> _Rebuilt:
-        facts = self.facts
-        indexes = SegmentIndexes(facts.first_offset)
-        end_offset, end_position = facts.first_offset, 0
+        segment = self.segment
+        indexes = SegmentIndexes(segment.first_offset)
+        end_offset, end_position = segment.first_offset, 0
         try:
             for position, header in scan_in_order(read, 0, size_bytes, end_offset):
                 indexes.note(header.base_offset, position, header.max_timestamp)
                 end_offset, end_position = header.last_offset + 1, position + header.size_bytes
         except DamagedLog as found:
-            place = LogPlace(facts.first_offset, facts.leader_epoch)
+            place = LogPlace(segment.first_offset, segment.leader_epoch)
             damage = find_damage(read, end_position, size_bytes, end_offset, place)
             if damage:
                 return self._verify_without(damage, found)
             logger.error("%s is damaged, and consumers skip the rest of it: %s", self.file.path, found)
         return _Rebuilt(indexes, end_offset, end_position)
 
-    def _verify_without(self, damage: list[Stretch], found: DamagedLog) -> _Rebuilt:
+    def _verify_without(self, damage: list[ByteRange], found: DamagedLog) -> _Rebuilt:
         """Remove the damaged ranges, and verify the log again."""
         path = self.file.path
         kept_path = self._folder.path_aside(path)
         take_out(self._files, path, damage, kept_path)
-        lost_bytes = sum(stretch.end - stretch.start for stretch in damage)
+        lost_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error(
             "%s is damaged (%s): %d bytes can't be read and are kept in %s; consumers skip them",
             path, found, lost_bytes, kept_path,

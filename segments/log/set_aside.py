@@ -23,10 +23,10 @@ def set_aside(files: Files, topics_folder: str, name: str) -> str:
 def path_aside(files: Files, topics_folder: str, name: str) -> str:
     """An unused path at which to set `name` aside. Raises OSError."""
     files.mkdir(f"{topics_folder}/{SET_ASIDE}")
-    wanted = f"{topics_folder}/{SET_ASIDE}/{name.replace('/', '.')}"
-    if not files.exists(wanted):
-        return wanted
-    return next(path for number in count(2) if not files.exists(path := f"{wanted}.{number}"))
+    requested = f"{topics_folder}/{SET_ASIDE}/{name.replace('/', '.')}"
+    if not files.exists(requested):
+        return requested
+    return next(path for number in count(2) if not files.exists(path := f"{requested}.{number}"))
 
 
 def names_set_aside(files: Files, topics_folder: str) -> list[str]:

@@ -39,15 +39,15 @@ class Admin:
         self._addresses = [node.bootstrap for node in nodes.nodes.values()]
         self._runs = count()
 
-    def _told(self, tool: str, arguments: tuple[str, ...]) -> list[str]:
+    def _reported(self, tool: str, arguments: tuple[str, ...]) -> list[str]:
         told = ["--bootstrap-server", self._addresses[next(self._runs) % len(self._addresses)]]
         return [*arguments, *told] if tool == "ClusterTool" else [*told, *arguments]
 
     def __call__(self, tool: str, *arguments: str, reads: str = "") -> str:
-        return self._tools.must(tool, *self._told(tool, arguments), reads=reads)
+        return self._tools.must(tool, *self._reported(tool, arguments), reads=reads)
 
     def refused(self, tool: str, *arguments: str) -> str:
-        done: Done = self._tools.run(tool, *self._told(tool, arguments))
+        done: Done = self._tools.run(tool, *self._reported(tool, arguments))
         assert done.status != 0
         return done.output
 

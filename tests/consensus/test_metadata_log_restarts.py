@@ -127,14 +127,14 @@ async def test_a_crash_at_any_moment_loses_no_answered_proposal(seed: int) -> No
     chance = random.Random(seed)
     disk = LossyDisk(seed)
     answered: list[bytes] = []
-    for life in range(5):
+    for lifecycle in range(5):
         log, journal = await started(disk, snapshot_every_entries=20, log_file_bytes=600)
         assert [each for each in journal.applied if each in set(answered)] == answered
         crash_odds = chance.choice([0.0, 0.01, 0.03])
 
         lose_power_at_random(disk, chance, crash_odds)
         for number in range(40):
-            futures = [log.propose(b"%d.%d.%d" % (life, number, place)) for place in range(chance.randint(1, 4))]
+            futures = [log.propose(b"%d.%d.%d" % (lifecycle, number, place)) for place in range(chance.randint(1, 4))]
             await answered_or_dead(log, futures)
             answered += [future.result()[5:] for future in futures if future.done()]
             if not all(future.done() for future in futures):

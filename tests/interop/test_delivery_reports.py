@@ -10,14 +10,14 @@ from support.reading import read_all
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.handlers import produce
-from walrusmq.broker.handlers.produce import ProduceAnswer
+from walrusmq.broker.handlers.produce import PendingProduce
 
 
 async def test_a_batch_that_timed_out_is_stored_once_and_delivered_without_an_offset(tmp_path, monkeypatch):
     disk, answers, reports = CrashDisk(tmp_path), [], []
-    outcome = ProduceAnswer.outcome
-    monkeypatch.setattr(ProduceAnswer, "outcome", lambda answer, ms: answers.append(answer) or outcome(answer, ms))
-    monkeypatch.setattr(produce.RepeatedProduce, "remember", lambda *_: False)
+    outcome = PendingProduce.outcome
+    monkeypatch.setattr(PendingProduce, "outcome", lambda answer, ms: answers.append(answer) or outcome(answer, ms))
+    monkeypatch.setattr(produce.ProduceFastPath, "remember", lambda *_: False)
     async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         servers = "{}:{}".format(*node.listen_address)

@@ -3,7 +3,7 @@ import struct
 import pytest
 from construct import Construct
 
-from walrusmq.protocol.compiler import Run, Source, format_character, least_bytes
+from walrusmq.protocol.compiler import Run, Source, format_character, min_bytes
 from walrusmq.protocol.layout import layout
 from walrusmq.protocol.messages.produce import ProduceRequest
 from walrusmq.protocol.primitives import Array, Int16, Int64, String, Uuid, Uvarint
@@ -42,11 +42,11 @@ def test_a_run_gathers_formats_and_is_empty_once_taken() -> None:
 
 
 def test_the_minimum_size_of_a_construct_is_known() -> None:
-    assert [least_bytes(each) for each in (Int16, Int64, String, Uuid, Array(Int16), Uvarint)] == [2, 8, 2, 16, 4, 1]
-    assert least_bytes(layout(ProduceRequest, 3)) == 2 + 2 + 4 + 4
-    assert least_bytes(layout(ProduceRequest, 9)) == 1 + 2 + 4 + 1 + 1
+    assert [min_bytes(each) for each in (Int16, Int64, String, Uuid, Array(Int16), Uvarint)] == [2, 8, 2, 16, 4, 1]
+    assert min_bytes(layout(ProduceRequest, 3)) == 2 + 2 + 4 + 4
+    assert min_bytes(layout(ProduceRequest, 9)) == 1 + 2 + 4 + 1 + 1
     with pytest.raises(TypeError, match="can't generate code"):
-        least_bytes(Construct())
+        min_bytes(Construct())
 
 
 def test_a_number_has_its_format_character() -> None:

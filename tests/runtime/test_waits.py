@@ -9,7 +9,7 @@ import pytest
 from support.waiting import until
 
 from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
-from walrusmq.runtime.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, LEAST_TO_CLEAR, Alarms, Deadlines
+from walrusmq.runtime.waits import ALARM_GRAIN_MS, DEADLINE_GRAIN_S, MIN_TO_CLEAR, Alarms, Deadlines
 
 
 def test_a_wait_expires_once_its_deadline_has_passed_and_not_before() -> None:
@@ -158,12 +158,12 @@ async def test_a_forgotten_or_stopped_alarm_does_not_ring(ending: str) -> None:
 
 async def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     bench = Bench()
-    for number in range(10 * LEAST_TO_CLEAR):
+    for number in range(10 * MIN_TO_CLEAR):
         bench.alarms.arm(f"g{number}", bench.now_ms + 1_000_000 - number)
         bench.alarms.forget(f"g{number}")
-    for number in range(10 * LEAST_TO_CLEAR):
+    for number in range(10 * MIN_TO_CLEAR):
         bench.alarms.arm("stays", bench.now_ms + 1_000_000 - number)
-    assert len(bench.alarms._heap) <= LEAST_TO_CLEAR + 2
+    assert len(bench.alarms._heap) <= MIN_TO_CLEAR + 2
     bench.now_ms += 1_000_000
     bench.alarms._time_is_up()
     assert bench.rung == ["stays"]

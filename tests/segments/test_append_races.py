@@ -106,7 +106,7 @@ class _History:
                 del self.images[index]
 
     def _begin_rollover(self, partition: Partition, reason: str) -> None:
-        if (key := (partition, partition.log.facts.id)) not in self.rollovers:
+        if (key := (partition, partition.log.segment.id)) not in self.rollovers:
             partition.stop()
             self.rollovers[key] = asyncio.ensure_future(self._roll(partition))
 

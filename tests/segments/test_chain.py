@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.segments.chain import Chain, expired
-from walrusmq.segments.facts import SealedSegment
+from walrusmq.segments.segment import SealedSegment
 
 #: Segments as (entries, largest timestamp, how much the leader epoch grows).
 shapes = st.lists(st.tuples(st.integers(0, 5), st.integers(-1, 9), st.integers(0, 2)), max_size=30)
@@ -33,7 +33,7 @@ class Log(SimpleNamespace):
 
 
 def a_chain(facts: list[SealedSegment]) -> Chain:
-    return Chain(facts, lambda one: Log(facts=one, is_closed=False))  # type: ignore[arg-type,return-value]
+    return Chain(facts, lambda one: Log(segment=one, is_closed=False))  # type: ignore[arg-type,return-value]
 
 
 @given(shapes, st.integers(95, 260))
@@ -72,7 +72,7 @@ def test_segments_that_end_before_an_offset_are_dropped(shape: list[tuple[int, i
     dropped = chain.drop_below(offset)
     assert dropped == [one for one in facts if one.end_offset <= offset]
     assert chain.sealed == [one for one in facts if one.end_offset > offset]
-    assert [log.is_closed for log in logs] == [log.facts in dropped for log in logs]  # type: ignore[attr-defined]
+    assert [log.is_closed for log in logs] == [log.segment in dropped for log in logs]  # type: ignore[attr-defined]
     assert a_chain(chain.sealed).at_timestamp(5) == chain.at_timestamp(5)
 
 
@@ -80,9 +80,9 @@ def test_a_chain_grows_at_its_end() -> None:
     facts = facts_of([(3, 5, 0), (2, 9, 1)])
     chain = a_chain(facts[:1])
     assert chain.at_timestamp(9) == 1
-    chain.add(Log(facts=facts[1], is_closed=False))  # type: ignore[arg-type]
+    chain.add(Log(segment=facts[1], is_closed=False))  # type: ignore[arg-type]
     assert chain.at_timestamp(9) == 1 == chain.at_offset(104)
-    assert chain.log(1).facts is facts[1]
+    assert chain.log(1).segment is facts[1]
     assert chain.log(0) is chain.log(0)
     logs = [chain.log(0), chain.log(1)]
     chain.close()

@@ -16,10 +16,10 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments import commit
 from walrusmq.segments.commit import Acknowledgements, CommitThread, LogSync, StoreCounters
-from walrusmq.segments.facts import OpenSegment
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.segment import OpenSegment
 
 
 class Bench:

@@ -133,7 +133,7 @@ class _History:
             case "wait":
                 await asyncio.sleep(0.001)
                 await self.store.background.run(lambda: None)
-            case "roll" if partition.log_end_offset > partition.log.facts.first_offset:
+            case "roll" if partition.log_end_offset > partition.log.segment.first_offset:
                 await self._roll(model, partition)
             case "trim" if model.acknowledged:
                 self._trim(model, partition)

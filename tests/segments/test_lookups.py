@@ -148,7 +148,7 @@ async def test_a_huge_batch_is_searched_without_creating_record_objects(tmp_path
     append(partition, *[b""] * count, timestamps=[*range(count)])
     tracemalloc.start()
     assert await partition.offset_for_timestamp(count - 1) == (count - 1, count - 1)
-    _, most_bytes = tracemalloc.get_traced_memory()
+    _, max_bytes = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert most_bytes < 4 * partition.log.position
+    assert max_bytes < 4 * partition.log.position
     await store.stop()

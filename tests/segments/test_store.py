@@ -29,10 +29,10 @@ from support.segment_stores import (
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
-from walrusmq.segments.facts import OpenSegment
 from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.sealing import seal
+from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -61,22 +61,22 @@ async def test_records_survive_twenty_restarts(tmp_path: Path, ending: str) -> N
     disk = CrashDisk(tmp_path, seed=3)
     image = Image()
     expected: list[bytes] = []
-    for life in range(20):
+    for lifecycle in range(20):
         store = a_store(tmp_path, disk)
         partition = a_partition(store, image)
         assert values(read_all(partition)) == expected
         assert (partition.log_end_offset, partition.high_watermark) == (len(expected), len(expected))
-        if life:
+        if lifecycle:
             repeat = append(partition, expected[-1], producer=Producer(7, 0, len(expected) - 1))
             assert repeat.base_offset == len(expected) - 1
-        for _ in range(life % 3):
+        for _ in range(lifecycle % 3):
             value = b"%d" % len(expected)
             await append_durably(partition, value, producer=Producer(7, 0, len(expected)))
             expected.append(value)
         if not expected:
             await append_durably(partition, b"0", producer=Producer(7, 0, 0))
             expected.append(b"0")
-        if life % 4 == 3:
+        if lifecycle % 4 == 3:
             await roll(partition, image)
         if ending != "stop":
             disk.power_off()

@@ -20,7 +20,7 @@ from simulation.image import Command, Image, decode_command
 from simulation.node import SimulatedNode
 
 from walrusmq.consensus.entry import KIND_COMMAND, Entry
-from walrusmq.consensus.persistence import Gathered, PersistQueue
+from walrusmq.consensus.persistence import PersistBatch, PersistQueue
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Change
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted
@@ -120,7 +120,7 @@ class RaftMember:
         self.on_restored: Callable[[Image], None] = _ignore_image
         self._observer = observer
         self._queue = PersistQueue()
-        self._writing: Gathered | None = None
+        self._writing: PersistBatch | None = None
         self._is_waiting_for_disk = False
         self._is_taking_snapshot = False
         self._waiting: list[tuple[Command, Answer]] = []
@@ -229,7 +229,7 @@ class RaftMember:
             self._restore(written.snapshot)
         self._send(written.messages)
 
-    def _disk_refused(self, gathered: Gathered) -> None:
+    def _disk_refused(self, gathered: PersistBatch) -> None:
         """Retry the write later. A single node drops the entries instead, and leaves their outcome unknown."""
         self.node.note("couldn't sync")
         if self._is_alone() and gathered.hard_state is None:
@@ -336,7 +336,7 @@ def _ignore_image(image: Image) -> None:
     """The default callback, which does nothing."""
 
 
-def _steps(gathered: Gathered) -> list[Step]:
+def _steps(gathered: PersistBatch) -> list[Step]:
     """The steps to persist, ordered so that no stored entry has a later term than the stored hard state."""
     steps: list[Step] = []
     if gathered.hard_state is not None:

@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.commands import EndSession, RegisterNode, Rollover
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.consensus.entry import KIND_COMMAND, Entry
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.segments.facts import OpenSegment, SealedSegment
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 if TYPE_CHECKING:
     from simulation.segment_store import SegmentFile, SimulatedPartition
@@ -114,7 +114,7 @@ class SegmentChecks:
             if partition.is_open and partition.store.lease.is_valid:
                 self._hold(node_id not in self._given_up, LEASE, f"node {node_id} would append to {partition}")
                 present = self.image.partition(partition.topic_id, partition.index).open
-                facts = partition.log.facts
+                facts = partition.log.segment
                 self._hold(
                     (facts.id, node_id) == (present.id, present.leader),
                     ONE_LEADER,

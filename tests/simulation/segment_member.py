@@ -22,7 +22,7 @@ from simulation.segment_store import SimulatedPartition, SimulatedStore
 from simulation.session_member import SessionMember
 from simulation.virtual_loop import VirtualLoop
 
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition, encode_command
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
@@ -31,12 +31,12 @@ from walrusmq.broker.partitions.peer_requests import PeerRequests
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import AnswerTimedOut, TransportError
+from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, RequestTimedOut
 from walrusmq.protocol.messages.internal.hand_over_batches import HandOverBatchesRequest
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.protocol.records.header import HEADER_BYTES
-from walrusmq.segments.append_queue import Waiting
+from walrusmq.segments.append_queue import QueuedBatch
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.partition import Appended
 
@@ -92,7 +92,7 @@ class SegmentMember:
         assert isinstance(raft.image, ImageWithSegments)
         self.node = node
         self.image = raft.image
-        self.me = Identity(node.node_id, "simulated")
+        self.me = NodeIdentity(node.node_id, "simulated")
         self.lease = Lease(node.clock.now_s)
         self.loop = VirtualLoop(node)
         self.store = self.store_type(node, self.loop, self.lease, events, checks)
@@ -188,7 +188,7 @@ class SegmentMember:
             except KafkaError as error:
                 answer(error)
             else:
-                if not isinstance(appended, Waiting):
+                if not isinstance(appended, QueuedBatch):
                     done(appended)
 
     def _successor(self, index: int) -> Successor | None:
@@ -218,7 +218,7 @@ class SegmentMember:
     async def _read(self, index: int, offset: int, answer: Answer) -> None:
         try:
             partition: SimulatedPartition = self.find(index)
-            facts = partition.log.facts
+            facts = partition.log.segment
             for sealed in partition.chain.sealed:
                 if sealed.first_offset <= offset < sealed.end_offset:
                     facts = sealed
@@ -234,13 +234,13 @@ class SegmentMember:
             answer(error)
 
     async def ask(self, node_id: int, request: Any, timeout_ms: int) -> Any:
-        """Send a request to another node. Raises AnswerTimedOut."""
+        """Send a request to another node. Raises ResponseTimedOut."""
         self._count += 1
         number = (self.node.starts, self._count)
         answer = self._answers[number] = self.loop.create_future()
         self.node.send(node_id, CHANNEL, Question(self.node.node_id, number, request))
         try:
-            return await self._in_time(answer, timeout_ms / 1_000, AnswerTimedOut())
+            return await self._in_time(answer, timeout_ms / 1_000, ResponseTimedOut())
         finally:
             del self._answers[number]
 

@@ -20,12 +20,12 @@ from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower
 from walrusmq.protocol.records.header import pack_place, parse_header
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
-from walrusmq.segments.facts import OpenSegment, SealedSegment, is_taken_over
-from walrusmq.segments.held_segments import HeldSegment, Stretch
 from walrusmq.segments.lease import Lease
+from walrusmq.segments.local_segments import BatchRange, LocalSegment
 from walrusmq.segments.log.producers import ProducerBatch, Producers, decode_snapshot, encode_snapshot
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, SegmentStopped
+from walrusmq.segments.segment import OpenSegment, SealedSegment, is_taken_over
 
 READ_BATCHES = 20
 PLENTY = 1 << 40
@@ -84,7 +84,7 @@ class SimulatedPartition:
         self.store = store
         self.shared = SimpleNamespace(clock=store, clients_now_ms=None)
         self.chain = SimpleNamespace(sealed=list(sealed))
-        self.log = SimpleNamespace(facts=opened, is_rewound=False, lacks_file=False)
+        self.log = SimpleNamespace(segment=opened, is_rewound=False, lacks_file=False)
         self.producers = Producers()
         self.on_full: Callable[[Any, str], Any] | None = None
         self.recovery = None
@@ -103,7 +103,7 @@ class SimulatedPartition:
     def _recover(self) -> None:
         """Rebuild the producer state from the segment's initial state and its batches."""
         now_ms = self.store.now_ms()
-        sealed, opened = self.chain.sealed, self.log.facts
+        sealed, opened = self.chain.sealed, self.log.segment
         if is_taken_over(sealed, opened):
             self.producers.await_hand_over(now_ms)
         self.producers.restore(decode_snapshot(self.file.producers))
@@ -113,13 +113,13 @@ class SimulatedPartition:
     @property
     def end_offset(self) -> int:
         """The offset of the next record."""
-        first_offset: int = self.log.facts.first_offset
+        first_offset: int = self.log.segment.first_offset
         return first_offset + len(self.file.batches)
 
     @property
     def high_watermark(self) -> int:
         """The offset after the last synced record."""
-        first_offset: int = self.log.facts.first_offset
+        first_offset: int = self.log.segment.first_offset
         return first_offset + self.file.synced
 
     def append(self, batch: memoryview, now_ms: int, sender: int = 0) -> Appended:
@@ -140,7 +140,7 @@ class SimulatedPartition:
             if original is not None:
                 end_offset = original.end_offset
                 return original.base_offset, end_offset, -1, end_offset <= self.high_watermark
-        offset, facts = self.end_offset, self.log.facts
+        offset, facts = self.end_offset, self.log.segment
         pack_place(batch, 0, offset, len(batch) - LENGTH_OVERHEAD, facts.leader_epoch)
         self.file.batches.append(bytes(batch))
         self.store.checks.appended(self.store.node_id, self.index, facts)
@@ -204,7 +204,7 @@ class SimulatedPartition:
 
     def count(self) -> SealedSegment:
         """The facts of the open segment as it is now."""
-        facts = self.log.facts
+        facts = self.log.segment
         return SealedSegment(
             facts.id, facts.leader, facts.leader_epoch, facts.first_offset, self.end_offset, len(self.file.batches),
             -1, -1, facts.members,
@@ -214,10 +214,10 @@ class SimulatedPartition:
         self.is_open = self.takes_directly = False
 
     def open_next(self, opened: OpenSegment, sealed: SealedSegment) -> None:
-        assert (sealed.id, sealed.end_offset) == (self.log.facts.id, self.end_offset), "the chain has a gap"
+        assert (sealed.id, sealed.end_offset) == (self.log.segment.id, self.end_offset), "the chain has a gap"
         assert opened.first_offset == sealed.end_offset, "the chain has a gap"
         self.chain.sealed.append(sealed)
-        self.log.facts = opened
+        self.log.segment = opened
         self.file = self.store.disk.segments[self.index, opened.id]
         self.sealed = None
         self.is_rolling = False
@@ -310,12 +310,12 @@ class SimulatedStore:
     ) -> None:
         self.disk.segments.setdefault((index, segment_id), SegmentFile(producers)).producers = producers
 
-    async def read_held(self, held: HeldSegment, offset: int, max_bytes: int) -> Stretch:
-        return self.read(held.index, held.facts.id, held.facts.first_offset, offset)
+    async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
+        return self.read(held.index, held.segment.id, held.segment.first_offset, offset)
 
-    def read(self, index: int, segment_id: int, first_offset: int, offset: int) -> Stretch:
+    def read(self, index: int, segment_id: int, first_offset: int, offset: int) -> BatchRange:
         """Read some synced batches from a local segment."""
         file = self.disk.segments[index, segment_id]
         begin = offset - first_offset
         batches = file.batches[begin : min(file.synced, begin + READ_BATCHES)]
-        return Stretch(b"".join(batches), offset + len(batches))
+        return BatchRange(b"".join(batches), offset + len(batches))

@@ -10,7 +10,7 @@ from support.stored_segments import written
 from support.waiting import until
 
 from walrusmq.broker.node import Node
-from walrusmq.segments.facts import SealedSegment
+from walrusmq.segments.segment import SealedSegment
 
 Chain = list[tuple[int, int, int, int, int]]
 """Id, first offset, end offset, bytes and leader epoch of each sealed segment."""

@@ -54,7 +54,7 @@ class GroupClient:
         self.fenced_by_nobody = False
         self._restarts_before = 0
         self._paused_until_ms = 0
-        self._life = 0
+        self._lifecycle = 0
         """Counts joins, so that events from an earlier join can be ignored."""
         self._is_rejoining = False
 
@@ -94,7 +94,7 @@ class GroupClient:
     def _join(self) -> None:
         self.phase = Phase.JOINING
         self._is_rejoining = False
-        self._life += 1
+        self._lifecycle += 1
         self.owned = []
         request = JoinGroupRequest(
             group_id="g",
@@ -158,11 +158,11 @@ class GroupClient:
         self.owned = decode_assignment(answer.assignment)
 
     def _heartbeat_later(self) -> None:
-        life = self._life
-        self._later(HEARTBEAT_MS, lambda: self._heartbeat(life))
+        lifecycle = self._lifecycle
+        self._later(HEARTBEAT_MS, lambda: self._heartbeat(lifecycle))
 
-    def _heartbeat(self, life: int) -> None:
-        if life != self._life:
+    def _heartbeat(self, lifecycle: int) -> None:
+        if lifecycle != self._lifecycle:
             return
         identity = self.member_id, self.instance_id, self.generation
         self._ask(lambda: self.world.heartbeat(*identity), self._heard)
@@ -196,15 +196,15 @@ class GroupClient:
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
                 ErrorCode.KAFKA_STORAGE_ERROR,
             )
-            life = self._life
-            self._later(BACKOFF_MS, lambda: self._join() if life == self._life else None)
+            lifecycle = self._lifecycle
+            self._later(BACKOFF_MS, lambda: self._join() if lifecycle == self._lifecycle else None)
 
     def _rejoin_soon(self) -> None:
         if self._is_rejoining:
             return
         self._is_rejoining = True
-        life = self._life
-        self._later(self.poll_ms, lambda: self._commit_and_join() if life == self._life else None)
+        lifecycle = self._lifecycle
+        self._later(self.poll_ms, lambda: self._commit_and_join() if lifecycle == self._lifecycle else None)
 
     def _commit_and_join(self) -> None:
         self._commit()
@@ -220,10 +220,10 @@ class GroupClient:
 
     def _answers(self, handle: Callable[[Any], None]) -> Callable[[Any], None]:
         """Handle a response after the network delay, unless the member has rejoined since the request."""
-        life = self._life
+        lifecycle = self._lifecycle
 
         def answered(answer: Any) -> None:
-            self._later(LATENCY_MS, lambda: handle(answer) if life == self._life else None)
+            self._later(LATENCY_MS, lambda: handle(answer) if lifecycle == self._lifecycle else None)
 
         return answered
 

@@ -8,8 +8,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from walrusmq.broker.data_folder import Identity
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_ANSWERS, ImageCache
+from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.metadata.commands import CommandListener, RegisterNode, decode_command, encode_command
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
@@ -95,7 +95,7 @@ class FakeNode:
     """Node 1 of a cluster; ``join`` adds others."""
 
     def __init__(self, **settings: Any) -> None:
-        self.me = Identity(1, "WalrusMQ-test-cluster1")
+        self.me = NodeIdentity(1, "WalrusMQ-test-cluster1")
         self.controller_id = 1
         self.proposer = self
         self.settings = Settings(**settings)
@@ -105,7 +105,7 @@ class FakeNode:
         self.shared_work = SharedWork()
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.metadata_entries: ImageCache[Any] = ImageCache(self.image)
-        self.encoded_answers: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_ANSWERS)
+        self.encoded_responses: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_RESPONSES)
         self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 4)
         self.refusals: list[KafkaError] = []
         """What the next proposals raise instead of being applied."""

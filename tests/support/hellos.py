@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, Identity, Peer
+from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import Purpose
 
@@ -18,13 +18,13 @@ def nonce(number: int) -> bytes:
     return bytes([number]) * NONCE_BYTES
 
 
-def identity(node_id: int, **changes: Any) -> Identity:
+def identity(node_id: int, **changes: Any) -> HelloIdentity:
     values: dict[str, Any] = {"cluster_id": CLUSTER, "node_id": node_id, "start_id": bytes([node_id % 256]) * 16}
-    return Identity(**(values | changes))
+    return HelloIdentity(**(values | changes))
 
 
 def dialer(
-    me: Identity | None = None,
+    me: HelloIdentity | None = None,
     *,
     purpose: Purpose = Purpose.CONTROL,
     expected: int = 2,
@@ -38,7 +38,7 @@ def dialer(
 class Acceptor(AcceptorHello):
     """Node 2, and the peers that it has admitted."""
 
-    def __init__(self, me: Identity | None = None, *, secret: str | None = None, number: int = 2) -> None:
+    def __init__(self, me: HelloIdentity | None = None, *, secret: str | None = None, number: int = 2) -> None:
         self.admitted: list[Peer] = []
         super().__init__(me or identity(2), (secret and Secret(secret)) or None, nonce(number), self.admitted.append)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image_parts import PartitionImage
     from walrusmq.broker.metadata.image_state import ImageState
-    from walrusmq.segments.facts import OpenSegment, SealedSegment
+    from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 
 def check_image(image: ImageState) -> None:

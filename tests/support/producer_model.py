@@ -11,7 +11,7 @@ from support.segment_stores import batch, read_all
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.append_queue import AppendQueue, Waiting
+from walrusmq.segments.append_queue import AppendQueue, QueuedBatch
 from walrusmq.segments.partition import Appended, Partition
 
 NOT_WRITTEN = (3, 5, 6, 19, 56)
@@ -29,7 +29,7 @@ class _Attempt:
     index: int
     sender: int
     sequence: int
-    waiting: Waiting | None = None
+    waiting: QueuedBatch | None = None
     outcomes: int = 0
     error_code: int = 0
     acknowledged_offset: int | None = None
@@ -61,7 +61,7 @@ class ProducerModel:
             outcome = appends.append(partition, memoryview(data), done, sender)
         except KafkaError as error:
             outcome = error
-        if isinstance(outcome, Waiting):
+        if isinstance(outcome, QueuedBatch):
             attempt.waiting = outcome
         else:
             done(outcome)

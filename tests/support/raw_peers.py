@@ -12,7 +12,7 @@ from support.hellos import PREFIX_BYTES, Acceptor, dialer, identity
 from support.waiting import PATIENCE_S
 
 from walrusmq.consensus.transport.framing import request_frame
-from walrusmq.consensus.transport.hello import DialerHello, Identity
+from walrusmq.consensus.transport.hello import DialerHello, HelloIdentity
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.schema import schema_of
@@ -63,7 +63,7 @@ class RawDialer:
         return await self.frame() == b""
 
     async def greet(
-        self, me: Identity | None = None, *, purpose: Purpose = Purpose.CONTROL, secret: str | None = None
+        self, me: HelloIdentity | None = None, *, purpose: Purpose = Purpose.CONTROL, secret: str | None = None
     ) -> DialerHello:
         """Say hello to the listening node. Raises HelloRefused."""
         hello = dialer(me or identity(1), purpose=purpose, expected=-1, secret=secret)

@@ -11,10 +11,10 @@ from pathlib import Path
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
-from walrusmq.segments.facts import OpenSegment, SealedSegment
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.sealing import seal
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
 NOW_MS = 1_700_000_000_000

@@ -11,7 +11,7 @@ from support.hellos import identity
 from support.waiting import until
 
 from walrusmq.consensus.raft.types import Message
-from walrusmq.consensus.transport.hello import Identity, Peer
+from walrusmq.consensus.transport.hello import HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport
@@ -28,8 +28,8 @@ QUICK = TransportTimes(
     bulk_silence_ms=300,
     idle_ping_ms=100,
     check_ms=10,
-    reconnect_least_ms=5,
-    reconnect_most_ms=50,
+    reconnect_min_ms=5,
+    reconnect_max_ms=50,
     id_taken_ms=500,
 )
 """Short timeouts, but longer than the 100 ms for which a busy machine may stall a node."""
@@ -42,7 +42,7 @@ class Node:
         self,
         node_id: int,
         *,
-        me: Identity | None = None,
+        me: HelloIdentity | None = None,
         secret: str | None = None,
         limits: TransportLimits | None = None,
         times: TransportTimes = QUICK,

@@ -188,7 +188,7 @@ def test_no_call_waits_for_ever_for_a_stuck_broker(call: str, monkeypatch: pytes
         thread = broker._thread
         thread.submit(stick())
         with monkeypatch.context() as patch:
-            patch.setattr(broker_thread, "ANSWER_S", 0.01)
+            patch.setattr(broker_thread, "RESPONSE_TIMEOUT_S", 0.01)
             with pytest.raises(TimeoutError, match="didn't answer"):
                 getattr(broker, call)()
         may_go_on.set()

@@ -268,14 +268,14 @@ class Reading:
         self._positions: dict[TopicPartition, int] = {}
         """The positions at the last check for partitions that are stuck."""
 
-    async def run(self, most: int | None) -> None:
+    async def run(self, maximum: int | None) -> None:
         """Print up to this many records."""
         try:
             if not self._is_in_group:
                 await self._partitions.assign(self._consumer)
             if not self._follows:
                 self._ends = await self._consumer.end_offsets(self._consumer.assignment())
-            async with _running(self._print(most)) as printing, _running(self._look_after()) as looking:
+            async with _running(self._print(maximum)) as printing, _running(self._look_after()) as looking:
                 done, _ = await asyncio.wait([printing, looking], return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
@@ -285,7 +285,7 @@ class Reading:
             if (current := asyncio.current_task()) is not None:  # a signal is the normal way to stop following
                 current.uncancel()
             return
-        if self._is_in_group and most is None and self._printer.output.written_bytes:
+        if self._is_in_group and maximum is None and self._printer.output.written_bytes:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
 
@@ -305,10 +305,10 @@ class Reading:
                 break
             ((where, records),) = found.items()
             if records[-1].offset >= (end := self._ends.get(where, 0)):
-                wanted = [record for record in records if record.offset < end]
-                consumer.seek(where, records[len(wanted)].offset)
+                requested = [record for record in records if record.offset < end]
+                consumer.seek(where, records[len(requested)].offset)
                 consumer.pause(where)
-                records = wanted
+                records = requested
             yield records
             left = None if left is None else left - len(records)
         if self._has_more():

@@ -21,7 +21,7 @@ from walrusmq.cli import REMOVED
 from walrusmq.cli.commands import Failed, command, json_option
 from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports
 from walrusmq.cli.paths import TypedPath
-from walrusmq.cli.ready_file import NODE_FACTS, JsonFile
+from walrusmq.cli.ready_file import NODE_FIELDS, JsonFile
 from walrusmq.cli.terminal import say, stop_signals
 
 EXAMPLES = """
@@ -31,8 +31,8 @@ EXAMPLES = """
 DEFAULT_NODES = 3
 MAX_NODES = 9
 DEFAULT_FOLDER = "./walrus-dev"
-START_PATIENCE_S = 60.0
-STOP_PATIENCE_S = 15.0
+START_TIMEOUT_S = 60.0
+STOP_TIMEOUT_S = 15.0
 NODES_HELP = f"The number of nodes, from 1 to {MAX_NODES}. Default: {DEFAULT_NODES}."
 PORT_HELP = (
     f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}, and "
@@ -92,16 +92,16 @@ class DevNode:
 
     def wait_ready(self) -> dict[str, Any]:
         """Wait until the node is ready. Returns the content of its ready file. Raises NodeEnded, NodeRemoved."""
-        until_s = time.monotonic() + START_PATIENCE_S
+        until_s = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < until_s:
             if (end := self.end()) is not None:
                 raise NodeRemoved(end) if self.was_removed else NodeEnded(end)
             with contextlib.suppress(FileNotFoundError, ValueError):
-                facts: dict[str, Any] = json.loads(self._ready_file.read_text())
-                self.addresses = {name: facts[name] for name in NODE_FACTS}
-                return facts
+                details: dict[str, Any] = json.loads(self._ready_file.read_text())
+                self.addresses = {name: details[name] for name in NODE_FIELDS}
+                return details
             time.sleep(POLL_S)
-        raise NodeEnded(f"node {self.node_id} isn't ready after {START_PATIENCE_S:.0f} s: see {self.log}")
+        raise NodeEnded(f"node {self.node_id} isn't ready after {START_TIMEOUT_S:.0f} s: see {self.log}")
 
     def end(self) -> str | None:
         """Why the process exited, or None if it is still running."""
@@ -130,7 +130,7 @@ class DevNode:
         if self._process is None:
             return
         try:
-            self._process.wait(STOP_PATIENCE_S)
+            self._process.wait(STOP_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
@@ -169,15 +169,15 @@ def dev(count: int, port: int | None, data_dir: str, ready_file: str | None, as_
             nodes = _nodes(folder, count, addresses, port)
             notices = contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout)
             with notices:
-                facts = _start(nodes, addresses)
+                details = _start(nodes, addresses)
             if ready is not None:
-                ready.write(facts)
+                ready.write(details)
             if as_json:
-                say(json.dumps(facts))
+                say(json.dumps(details))
             else:
-                _announce(folder, facts)
+                _announce(folder, details)
             with notices:
-                _watch(nodes, addresses, ready, facts)
+                _watch(nodes, addresses, ready, details)
     except KeyboardInterrupt:
         return 0
     except (NodeEnded, OSError) as error:
@@ -234,7 +234,7 @@ def _is_released(folder: Path, flags: int) -> bool:
 
 
 def _watch(
-    nodes: Sequence[DevNode], addresses: DevAddresses, ready_file: JsonFile | None, facts: list[dict[str, Any]]
+    nodes: Sequence[DevNode], addresses: DevAddresses, ready_file: JsonFile | None, details: list[dict[str, Any]]
 ) -> NoReturn:
     """Report each node that ends. People kill some to see what the cluster does. Raises NodeEnded after the last."""
     running = list(nodes)
@@ -247,9 +247,9 @@ def _watch(
                 raise NodeEnded(end)
             if node.was_removed:
                 addresses.forget(node.node_id)
-                facts = [each for each in facts if each["node_id"] != node.node_id]
+                details = [each for each in details if each["node_id"] != node.node_id]
                 say(f"{end}; the others keep running")  # print first: a script may stop us when the file changes
-                _rewrite(ready_file, facts)
+                _rewrite(ready_file, details)
                 continue
             if ready_file is not None:
                 ready_file.remove()
@@ -258,9 +258,9 @@ def _watch(
         time.sleep(POLL_S * 10)
 
 
-def _rewrite(ready_file: JsonFile | None, facts: list[dict[str, Any]]) -> None:
+def _rewrite(ready_file: JsonFile | None, details: list[dict[str, Any]]) -> None:
     if ready_file is not None:
-        ready_file.write(facts)
+        ready_file.write(details)
 
 
 def _interrupt(number: int, frame: object) -> None:
@@ -289,27 +289,27 @@ def _start(nodes: list[DevNode], addresses: DevAddresses) -> list[dict[str, Any]
     new = [node for node in nodes if node not in known]
     for node in known:
         node.launch(None)
-    facts = []
+    details = []
     for node in known:
         try:
-            facts.append(node.wait_ready())
+            details.append(node.wait_ready())
         except NodeRemoved as removed:
             say(f"{removed}; the others keep running")
             addresses.forget(node.node_id)
             nodes.remove(node)
     for node in new:
-        node.launch(facts[0]["internal_listen"] if facts else None)
-        facts.append(node.wait_ready())
+        node.launch(details[0]["internal_listen"] if details else None)
+        details.append(node.wait_ready())
         addresses.keep(node.node_id, node.addresses)
-    if not facts:
+    if not details:
         raise NodeEnded("all nodes were removed from the cluster")
-    return facts
+    return details
 
 
-def _announce(folder: Path, facts: Sequence[dict[str, Any]]) -> None:
-    for each in facts:
+def _announce(folder: Path, info: Sequence[dict[str, Any]]) -> None:
+    for each in info:
         details = f"pid {each['pid']}, overview http://{each['http_listen']}"
         say(f"node {each['node_id']} ready on {each['listen']} ({details})")
-    bootstrap = ",".join(each["listen"] for each in facts)
+    bootstrap = ",".join(each["listen"] for each in info)
     say(f"Ctrl-C stops. Data and logs are in {folder}")
     say(f"bootstrap.servers={bootstrap}")

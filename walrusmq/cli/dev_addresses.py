@@ -8,7 +8,7 @@ from pathlib import Path
 
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.commands import Failed
-from walrusmq.cli.ready_file import NODE_FACTS
+from walrusmq.cli.ready_file import NODE_FIELDS
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.saved_text import read_text
 from walrusmq.runtime.sockets import bound_socket
@@ -61,7 +61,7 @@ class DevAddresses:
 
 
 def _checked(addresses: dict[str, str] | None) -> dict[str, str] | None:
-    return None if addresses is None else {name: str(AddressText().parse(addresses[name])) for name in NODE_FACTS}
+    return None if addresses is None else {name: str(AddressText().parse(addresses[name])) for name in NODE_FIELDS}
 
 
 def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, str]]:
@@ -69,10 +69,10 @@ def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, 
 
     Ports in use are skipped, unless the user chose ``first_port``.
     """
-    for port in range(first_port or FIRST_PORT, MAX_PORT - len(NODE_FACTS), STEP):
-        ports = range(port, port + len(NODE_FACTS))
+    for port in range(first_port or FIRST_PORT, MAX_PORT - len(NODE_FIELDS), STEP):
+        ports = range(port, port + len(NODE_FIELDS))
         if taken.isdisjoint(ports) and (first_port is not None or all(map(_is_free, ports))):
-            yield {name: f"{LOOPBACK}:{each}" for name, each in zip(NODE_FACTS, ports, strict=True)}
+            yield {name: f"{LOOPBACK}:{each}" for name, each in zip(NODE_FIELDS, ports, strict=True)}
 
 
 def _is_free(port: int) -> bool:

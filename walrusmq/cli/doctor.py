@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 ENOUGH_FILES = 4096
 """Each connection and each segment needs at least one open file."""
-LEAST_FREE = 0.05
+MIN_FREE = 0.05
 """The minimum free space, as a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With a larger difference, timestamps and retention differ visibly from node to node."""
@@ -103,12 +103,14 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
         )
 
 
-def file_limit(most: int) -> Finding:
+def file_limit(maximum: int) -> Finding:
     """Check the hard limit, because a broker raises its soft limit to that."""
-    if most == resource.RLIM_INFINITY or most >= ENOUGH_FILES:
-        return Finding(Verdict.GOOD, f"a broker may open {'any number of' if most < 0 else f'{most:,}'} files here")
+    if maximum == resource.RLIM_INFINITY or maximum >= ENOUGH_FILES:
+        return Finding(
+            Verdict.GOOD, f"a broker may open {'any number of' if maximum < 0 else f'{maximum:,}'} files here"
+        )
     advice = f"raise it to {ENOUGH_FILES} or more: `ulimit -Hn`, or LimitNOFILE= in a systemd unit"
-    return Finding(Verdict.WARNING, f"a broker may open only {most:,} files here", advice)
+    return Finding(Verdict.WARNING, f"a broker may open only {maximum:,} files here", advice)
 
 
 def codecs() -> Finding:
@@ -152,14 +154,14 @@ async def _look_at(admin: Admin, node: Node) -> list[Finding]:
     began = time.time()
     request = DescribeClusterRequest(include_details=True)
     try:
-        told, disks = await asyncio.gather(
+        reported, disks = await asyncio.gather(
             _ask_if_offered(admin, node, request), _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
         )
     except ClientError as error:
         return [Finding(Verdict.BAD, f"node {node.node_id} can't be reached", explained(error))]
     findings = [Finding(Verdict.GOOD, f"node {node.node_id} answers at {address_text(node.host, node.port)}")]
-    if told is not None and told.clock_ms != UNKNOWN:
-        findings.append(clock(node.node_id, told.clock_ms, began * 1000, time.time() * 1000))
+    if reported is not None and reported.clock_ms != UNKNOWN:
+        findings.append(clock(node.node_id, reported.clock_ms, began * 1000, time.time() * 1000))
     findings += [
         disk(node.node_id, each.log_dir, each.usable_bytes, each.total_bytes)
         for each in (() if disks is None else disks.results)
@@ -190,7 +192,7 @@ def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Fi
 def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Finding:
     """Check a node's free disk space."""
     what = f"node {node_id} has {free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f} GiB in {folder}"
-    if free_bytes >= LEAST_FREE * total_bytes:
+    if free_bytes >= MIN_FREE * total_bytes:
         return Finding(Verdict.GOOD, what)
     advice = "make room: delete topics, or lower their retention.ms or retention.bytes"
     return Finding(Verdict.WARNING if free_bytes else Verdict.BAD, what, advice)

@@ -130,14 +130,14 @@ def _show_index(segment: Inspection, as_json: bool) -> None:
 
 def _show_checks(segment: Inspection, as_json: bool) -> None:
     names = "topic", "partition", "size_bytes", "batches", "records", "first_offset", "last_offset", "problems"
-    facts = {"type": "segment", "path": str(segment.path), **{name: getattr(segment, name) for name in names}}
+    details = {"type": "segment", "path": str(segment.path), **{name: getattr(segment, name) for name in names}}
     verdict = click.style("DAMAGED", fg="red", bold=True) if segment.problems else click.style("ok", fg="green")
     parts = [f"{printable(segment.topic)}/{segment.partition}"] if segment.topic else []
     if segment.batches:
         parts.append(f"offsets {segment.first_offset}-{segment.last_offset}")
     parts += count(segment.records, "record"), count(segment.size_bytes, "byte")
     lines = [f"{segment.path}: {', '.join(parts)}", *segment.problems]
-    _show(as_json, facts, f"{verdict} " + "\n  ".join(map(printable, lines)))
+    _show(as_json, details, f"{verdict} " + "\n  ".join(map(printable, lines)))
 
 
 def _show(as_json: bool, result: object, escaped: str) -> None:

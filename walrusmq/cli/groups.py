@@ -97,7 +97,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         }
         for where in sorted({*offsets, *readers})
     ]
-    facts: dict[str, Any] = {
+    details: dict[str, Any] = {
         "group": name,
         "state": state,
         "coordinator": group.coordinator if group else None,
@@ -106,10 +106,10 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         "partitions": partitions,
     }
     if as_json:
-        click.echo(json.dumps(facts, indent=2))
+        click.echo(json.dumps(details, indent=2))
         return
     members = count(len(group.members), "member") if group else "members unknown"
-    tell(f"{name}: {state}, {members}, lag {facts['lag']:,}")
+    tell(f"{name}: {state}, {members}, lag {details['lag']:,}")
     if partitions:
         columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
         rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
@@ -147,10 +147,10 @@ async def reset(name: str, topics: tuple[str, ...], to: Moment, dry_run: bool, a
 
     async with Admin(bootstrap) as admin:
         before = await admin.group_offsets(name)
-        wanted = topics or _topics(before)
-        if not wanted:
+        requested = topics or _topics(before)
+        if not requested:
             raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
-        after = await (_near(admin, wanted, to) if isinstance(to, int) else _places(admin, wanted, to))
+        after = await (_near(admin, requested, to) if isinstance(to, int) else _places(admin, requested, to))
         if not dry_run:
             await admin.reset_group(name, after)
     if as_json:
@@ -232,8 +232,8 @@ async def _offsets(admin: Admin, name: str) -> dict[TopicPartition, int] | None:
 
 async def _ends(admin: Admin, topics: Iterable[str]) -> dict[TopicPartition, int]:
     """The end offsets. Skips deleted topics, and skips leaderless partitions with a warning."""
-    wanted = set(topics)
-    present = [each for each in await admin.describe_topics() if each.name in wanted]
+    requested = set(topics)
+    present = [each for each in await admin.describe_topics() if each.name in requested]
     led = {topic.name: [each.partition for each in topic.partitions if each.leader >= 0] for topic in present}
     if down := [f"{topic.name}-{each.partition}" for topic in present for each in topic.partitions if each.leader < 0]:
         tell(f"The lag leaves out partitions whose leader is down: {', '.join(down)}", err=True)

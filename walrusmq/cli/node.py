@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
-ANSWER_TIMEOUT_MS = 45_000
+RESPONSE_TIMEOUT_MS = 45_000
 """A node that is asked to remove another one may take 30 seconds."""
 RETRY_S = 1.0
 """How often to ask for the progress of a handover."""
@@ -103,7 +103,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
     from walrusmq.cli.drain import drain
     from walrusmq.client.admin import Admin
 
-    async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
+    async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
         await drain(node_id, admin, is_cancelled=cancel, timeout_s=timeout_s, as_json=as_json)
 
 
@@ -121,7 +121,7 @@ async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
     from walrusmq.client.admin import Admin
 
     try:
-        async with Admin(bootstrap, request_timeout_ms=ANSWER_TIMEOUT_MS) as admin:
+        async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
             await _remove(node_id, admin, as_json=as_json)
     except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
@@ -153,14 +153,14 @@ async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
-    told = ""
-    while (answer := await _ask_to_remove(node_id, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
-        if answer.error_message != told:
-            told = answer.error_message or ""
-            tell(told, err=as_json)
+    reported = ""
+    while (response := await _ask_to_remove(node_id, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
+        if response.error_message != reported:
+            reported = response.error_message or ""
+            tell(reported, err=as_json)
         await asyncio.sleep(RETRY_S)
-    if answer.error_code:
-        raise Failed(refusal(answer.error_code, f"removing node {node_id}", answer.error_message))
+    if response.error_code:
+        raise Failed(refusal(response.error_code, f"removing node {node_id}", response.error_message))
 
 
 async def _ask_to_remove(node_id: int, admin: Admin, staying: Sequence[int]) -> UnregisterBrokerResponse:

@@ -22,7 +22,7 @@ class Readiness:
     gateway_listen: str | None = None
 
 
-NODE_FACTS = ("listen", "internal_listen", "http_listen")
+NODE_FIELDS = ("listen", "internal_listen", "http_listen")
 """The fields of Readiness that are addresses of every node."""
 
 
@@ -34,9 +34,9 @@ class JsonFile:
         self.path = Path(os.path.abspath(path))
         self._content = ""
 
-    def write(self, facts: Any) -> None:
+    def write(self, details: Any) -> None:
         """Write the file under another name, then rename it. Raises OSError."""
-        self._content = json.dumps(facts) + "\n"
+        self._content = json.dumps(details) + "\n"
         aside = self.path.with_name(f"{self.path.name}.{os.getpid()}")
         aside.write_text(self._content)
         os.replace(aside, self.path)

@@ -279,11 +279,11 @@ def _encoded(value: object, errors: str) -> bytes | None:
         raise BadRecord("isn't UTF-8: save the file as UTF-8") from None
 
 
-def _number(fields: Fields, name: str, most: int) -> int | None:
+def _number(fields: Fields, name: str, maximum: int) -> int | None:
     if (number := fields.get(name)) is None or number == -1:  # Kafka's "none"
         return None
-    if type(number) is not int or not 0 <= number <= most:
-        raise OtherJson(f'has a "{name}" that isn\'t a whole number from 0 to {most}')
+    if type(number) is not int or not 0 <= number <= maximum:
+        raise OtherJson(f'has a "{name}" that isn\'t a whole number from 0 to {maximum}')
     return number
 
 

@@ -144,10 +144,10 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
     if as_json:
         click.echo(json.dumps(described, indent=2))
         return
-    for number, facts in enumerate(described):
+    for number, details in enumerate(described):
         if number:
             click.echo()
-        _show(facts, gaps)
+        _show(details, gaps)
 
 
 async def existing(admin: Admin, name: str) -> TopicDescription:
@@ -187,15 +187,15 @@ async def _facts(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
     }
 
 
-def _show(facts: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
-    partitions = facts["partitions"]
+def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
+    partitions = details["partitions"]
     led = [each for each in partitions if each["end_offset"] is not None]
     spans = {
-        TopicPartition(facts["topic"], each["partition"]): (each["first_offset"], each["end_offset"]) for each in led
+        TopicPartition(details["topic"], each["partition"]): (each["first_offset"], each["end_offset"]) for each in led
     }
     records = count(sum(count_between(first, end, gaps.get(at, ())) for at, (first, end) in spans.items()), "record")
     where = "" if len(led) == len(partitions) else " in those that have a leader"
-    tell(f"{facts['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
+    tell(f"{details['topic']}: {count(len(partitions), 'partition')}, {records}{where}")
     rows = [
         (
             str(each["partition"]),
@@ -208,7 +208,7 @@ def _show(facts: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
         for each in partitions
     ]
     show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
-    for name, value in facts["configs"].items():
+    for name, value in details["configs"].items():
         tell(f"{name}={value}")
 
 

@@ -11,7 +11,7 @@ import random
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 
-from walrusmq.client.batch import ANONYMOUS, CLOSED, Batch, Delivery, Identity, Losses, PartitionQueue
+from walrusmq.client.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
 from walrusmq.client.encoding import NO_HEADERS, Fields, one_by_one, size_of
 from walrusmq.client.errors import ClientError, counted
 from walrusmq.client.metadata import NO_TOPIC_ID
@@ -83,7 +83,7 @@ class Accumulator:
         """Called for each new batch, and told whether a full one is waiting. The sender sets it."""
         self.is_available: Callable[[PartitionQueue], bool] = lambda _: True
         """Whether a partition can take records now. The sender sets it."""
-        self.identity: Identity | None = None if is_idempotent else ANONYMOUS
+        self.identity: ProducerIdentity | None = None if is_idempotent else ANONYMOUS
         """The identity for queues that begin a sequence. None while a new one is needed."""
         self.losses = Losses()
         self.allowance_bytes = 0
@@ -280,18 +280,18 @@ class Accumulator:
         topic, moved = batch.queue.topic, []
         refused: dict[int, Batch] = {}
         for index, record in enumerate(one_by_one(batch.records)):
-            wanted = batch.chosen.get(index)
-            if wanted is None or wanted < count:
-                delivery = self.add(topic, wanted, record, size_of(record))
+            requested = batch.chosen.get(index)
+            if requested is None or requested < count:
+                delivery = self.add(topic, requested, record, size_of(record))
                 delivery.batch.deadline = min(delivery.batch.deadline, batch.deadline)
             else:
                 delivery = Delivery()
-                delivery.batch = refused.setdefault(wanted, Batch(batch.queue, 0, CLOSED))
+                delivery.batch = refused.setdefault(requested, Batch(batch.queue, 0, CLOSED))
                 delivery.index = delivery.batch.count
                 delivery.batch.count += 1
             moved.append(delivery)
-        for wanted, part in refused.items():
-            self._give_up(part, IndexError(f"{topic} has no partition {wanted}, only {count} in all"))
+        for requested, part in refused.items():
+            self._give_up(part, IndexError(f"{topic} has no partition {requested}, only {count} in all"))
         self._release(batch)
         batch.moved = moved
         batch.finish()

@@ -240,8 +240,8 @@ class Admin(AsyncioOnly):
         for name in names:
             if not can_name_a_topic(name):
                 raise BrokerError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {name!r}")
-        wanted = [MetadataRequestTopic(name=name) for name in names] or None
-        request = MetadataRequest(topics=wanted, allow_auto_topic_creation=False)
+        requested = [MetadataRequestTopic(name=name) for name in names] or None
+        request = MetadataRequest(topics=requested, allow_auto_topic_creation=False)
         response = await self._retry("describing topics", lambda: self._cluster.describe(request))
         return {each.name: each for each in response.topics if each.name is not None}
 
@@ -329,12 +329,12 @@ class Admin(AsyncioOnly):
         """
         timestamp = timestamp_of(at)
         present = range(len((await self.describe_topics(topic))[0].partitions))
-        wanted = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
-        for where in wanted:
+        requested = [TopicPartition(topic, number) for number in (present if partitions is None else partitions)]
+        for where in requested:
             if where.partition not in present:
                 message = f"{topic} has {counted(len(present), 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
-        return await find_offsets(self._cluster, dict.fromkeys(wanted, timestamp))
+        return await find_offsets(self._cluster, dict.fromkeys(requested, timestamp))
 
     @bounded
     async def describe_segments(self, topic: str) -> list[Segment]:
@@ -402,9 +402,9 @@ class Admin(AsyncioOnly):
                 raise ValueError("name the topics to reset")
             found = await asyncio.gather(*(self.find_offsets(topic, offsets) for topic in topics))
             offsets = {each: offset for part in found for each, offset in part.items()}
-        what, wanted = f"resetting group {group}", offsets
+        what, requested = f"resetting group {group}", offsets
         try:
-            await self._retry(what, lambda: commit(self._cluster, group, wanted), [ErrorCode.REBALANCE_IN_PROGRESS])
+            await self._retry(what, lambda: commit(self._cluster, group, requested), [ErrorCode.REBALANCE_IN_PROGRESS])
         except BrokerError as error:
             if error.code not in HAS_MEMBERS:
                 raise

@@ -111,9 +111,9 @@ def _in_order(members: Members) -> list[str]:
 
 def _partitions(members: Members, counts: Counts) -> list[TopicPartition]:
     """All partitions of the subscribed topics."""
-    wanted = frozenset[str]().union(*(each.topics for each in members.values()))
+    requested = frozenset[str]().union(*(each.topics for each in members.values()))
     return [
-        TopicPartition(topic, number) for topic in sorted(wanted & counts.keys()) for number in range(counts[topic])
+        TopicPartition(topic, number) for topic in sorted(requested & counts.keys()) for number in range(counts[topic])
     ]
 
 

@@ -125,14 +125,14 @@ class Losses:
         return batches[0].error if batches else self._last_error if self.count else None
 
 
-class Identity(NamedTuple):
+class ProducerIdentity(NamedTuple):
     """An idempotent producer's id and epoch."""
 
     producer_id: int
     epoch: int
 
 
-ANONYMOUS = Identity(-1, -1)
+ANONYMOUS = ProducerIdentity(-1, -1)
 
 
 class PartitionQueue:
@@ -148,7 +148,7 @@ class PartitionQueue:
         self.partition = partition
         self.batches: deque[Batch] = deque()
         self.in_flight: Batch | None = None
-        self.identity: Identity | None = None
+        self.identity: ProducerIdentity | None = None
         self.sequence = 0
         """The next record's sequence number. The broker uses it to detect gaps and duplicates."""
 

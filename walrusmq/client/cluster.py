@@ -357,15 +357,15 @@ class Cluster:
         invalid = {name: ErrorCode.INVALID_TOPIC_EXCEPTION.value for name in names if not can_name_a_topic(name)}
         if create not in self._next_refresh or self._next_refresh[create][1].done():  # a program may cancel all tasks
             self._next_refresh[create] = set(), self._share(self._ask_for_metadata(create))
-        wanted, request = self._next_refresh[create]
-        wanted.update(names - invalid.keys())
+        requested, request = self._next_refresh[create]
+        requested.update(names - invalid.keys())
         errors = await self._join(request)
         return {name: code for name, code in errors.items() if name in names} | invalid
 
     async def _ask_for_metadata(self, create: bool) -> dict[str, int]:
         await asyncio.sleep(0)  # let other callers add their topics
-        wanted, _ = self._next_refresh.pop(create)
-        topics = [MetadataRequestTopic(name=name) for name in wanted]
+        requested, _ = self._next_refresh.pop(create)
+        topics = [MetadataRequestTopic(name=name) for name in requested]
         response = await self.describe(MetadataRequest(topics=topics, allow_auto_topic_creation=create))
         return {each.name: each.error_code for each in response.topics if each.error_code and each.name is not None}
 

@@ -106,14 +106,14 @@ class Committer:
 
     async def _send(self, offsets: Callable[[], Offsets]) -> None:
         async with self._turn:
-            wanted = offsets()
-            ids = {each: each.topic_id for each in wanted}
-            for position, offset in wanted.items():
+            requested = offsets()
+            ids = {each: each.topic_id for each in requested}
+            for position, offset in requested.items():
                 position.floor, position.committed = offset, None  # unknown until the coordinator has answered
-            codes = await self._send_to_their_topics(wanted, ids) if wanted else {}
+            codes = await self._send_to_their_topics(requested, ids) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:
-                    position.committed = wanted[position]
+                    position.committed = requested[position]
             refused = {each: code for each, code in codes.items() if code}
             deleted = await self._deleted({each: ids[each] for each, code in refused.items() if code in UNKNOWN_TOPIC})
             for position, code in refused.items():

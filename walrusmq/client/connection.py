@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import address_text
 
-MAX_ANSWER_BYTES = 256 << 20
+MAX_RESPONSE_BYTES = 256 << 20
 """No broker sends a larger frame. A peer that announces one isn't a broker."""
 RECEIVE_BUFFER_BYTES = 64 << 10
 """How much is read at a time, except for the rest of a long response."""
@@ -70,7 +70,7 @@ class Held(NamedTuple):
     request: Unanswered
     frame: bytes
     timeout_s: float
-    expects_answer: bool
+    expects_response: bool
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -92,7 +92,7 @@ class Connection(asyncio.BufferedProtocol):
         self._has_reported_pause = False
         self._client_id = client_id
         self._loop = asyncio.get_running_loop()
-        self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_ANSWER_BYTES)
+        self._frames = FrameReader(memoryview(bytearray(RECEIVE_BUFFER_BYTES)), MAX_RESPONSE_BYTES)
         self._transport: asyncio.Transport | None = None
         self._unanswered: deque[Unanswered] = deque()
         self._unwritten: deque[Unanswered] = deque()
@@ -182,25 +182,25 @@ class Connection(asyncio.BufferedProtocol):
             )
         await login.run(exchange)
 
-    def version(self, api_key: int, wanted: int | None = None) -> int:
-        """The latest version of an API that both sides support, or ``wanted``. Raises ConnectError if there is none."""
+    def version(self, api_key: int, requested: int | None = None) -> int:
+        """The latest version of an API that both sides have, or ``requested``. Raises ConnectError if none fits."""
         api = API_BY_KEY[api_key]
         if api_key not in self._versions:
             raise ConnectError(ConnectError.VERSION, self.address, f"the broker doesn't offer {api.name} requests")
         needed, latest = VERSIONS.get(api_key, (api.min_version, api.max_version))
-        if wanted is not None:
-            needed = latest = wanted
+        if requested is not None:
+            needed = latest = requested
         lowest, highest = self._versions[api_key]
         version = min(latest, highest)
         if version < max(needed, lowest):
             need = f"version {needed}" + (f" to {latest}" if latest > needed else "")
-            advice = " (Kafka 3.0)" if wanted is None and highest < needed else ""
+            advice = " (Kafka 3.0)" if requested is None and highest < needed else ""
             message = f"the broker offers only versions {lowest} to {highest} of {api.name}; this client needs {need}"
             raise ConnectError(ConnectError.VERSION, self.address, message + advice)
         return version
 
     def send(
-        self, request: Any, timeout_s: float, *, version: int | None = None, expects_answer: bool = True
+        self, request: Any, timeout_s: float, *, version: int | None = None, expects_response: bool = True
     ) -> asyncio.Future[Any]:
         """Send a request. The future resolves to the decoded response, or a ConnectError.
 
@@ -214,24 +214,24 @@ class Connection(asyncio.BufferedProtocol):
         version = self.version(api_key, version)
         self._correlation_id = correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         frame = encode_request(request, version, correlation_id, self._client_id)
-        answer = self._loop.create_future()
-        unsent = Unanswered(correlation_id, answer, api_key, version)
+        response = self._loop.create_future()
+        unsent = Unanswered(correlation_id, response, api_key, version)
         if self._pause is None:
-            self._write(unsent, frame, timeout_s, expects_answer)
+            self._write(unsent, frame, timeout_s, expects_response)
         else:
-            self._held.append(Held(unsent, frame, timeout_s, expects_answer))
-        return answer
+            self._held.append(Held(unsent, frame, timeout_s, expects_response))
+        return response
 
-    def _write(self, request: Unanswered, frame: bytes, timeout_s: float, expects_answer: bool) -> None:
+    def _write(self, request: Unanswered, frame: bytes, timeout_s: float, expects_response: bool) -> None:
         assert self._transport is not None
         self._transport.write(frame)
-        if not expects_answer and not self._is_congested:
+        if not expects_response and not self._is_congested:
             request.answer.set_result(None)
             return
         if not self._unanswered and not self._unwritten:
             self._hear()  # silence only counts while a request is pending
         request.deadline = self._loop.time() + timeout_s
-        (self._unanswered if expects_answer else self._unwritten).append(request)
+        (self._unanswered if expects_response else self._unwritten).append(request)
         self._watch_until(request.deadline)
 
     def close(self, why: ConnectError | None = None) -> None:
@@ -249,10 +249,10 @@ class Connection(asyncio.BufferedProtocol):
         while self._held:
             self._unwritten.append(self._held.popleft().request)
         while waiting := self._unanswered or self._unwritten:
-            answer = waiting.popleft().answer
-            if not answer.done():
-                answer.set_exception(self.lost)
-                answer.exception()  # mark it as retrieved, so that asyncio doesn't log it
+            response = waiting.popleft().answer
+            if not response.done():
+                response.set_exception(self.lost)
+                response.exception()  # mark it as retrieved, so that asyncio doesn't log it
 
     def _watch_until(self, deadline: float) -> None:
         """Check the deadlines at this time, or after SILENCE_S, whichever comes first."""
@@ -319,9 +319,9 @@ class Connection(asyncio.BufferedProtocol):
         self._is_congested = False
         self._hear()
         while self._unwritten:
-            answer = self._unwritten.popleft().answer
-            if not answer.done():
-                answer.set_result(None)
+            response = self._unwritten.popleft().answer
+            if not response.done():
+                response.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._frames.buffer()

@@ -238,15 +238,15 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._member is not None:
             raise ValueError("the group assigns the partitions; leave `group` out to choose them yourself")
-        wanted, positions = {TopicPartition(*each) for each in partitions}, reader.fetcher.positions
-        new = wanted - positions.keys()
+        requested, positions = {TopicPartition(*each) for each in partitions}, reader.fetcher.positions
+        new = requested - positions.keys()
         topics = await self._subscribe({where.topic for where in new})
         for where in new:
             if not 0 <= where.partition < (count := len(topics[where.topic].leaders)):
                 message = f"{where.topic} has {counted(count, 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
         reader.topics.follow(())
-        reader.drop(positions.keys() - wanted)
+        reader.drop(positions.keys() - requested)
         ids = {name: topic.topic_id for name, topic in topics.items()}
         await reader.located(reader.add(dict.fromkeys(sorted(new - positions.keys())), ids))
 

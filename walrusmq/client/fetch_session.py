@@ -23,7 +23,7 @@ MAX_WAIT_MS = 500
 """How long a node may wait for new records before it answers."""
 BUSY_WAIT_MS = 20
 """The wait while some partitions are left out because they still have unread records."""
-MAX_ANSWER_BYTES = 16 << 20
+MAX_RESPONSE_BYTES = 16 << 20
 NO_SESSION = 0
 FULL = 0
 """The epoch of a request that names everything, and asks for a new session."""
@@ -103,10 +103,10 @@ class FetchSession:
             assert position.fetched is not None
             name, topic_id, partition = _key(position)
             self.members[position] = position.fetched
-            wanted = FetchPartition(
+            requested = FetchPartition(
                 partition=partition, fetch_offset=position.fetched, partition_max_bytes=PARTITION_BYTES
             )
-            topics.setdefault((name, topic_id), FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
+            topics.setdefault((name, topic_id), FetchTopic(topic=name, topic_id=topic_id)).partitions.append(requested)
         forgotten = [
             ForgottenTopic(topic=name, topic_id=topic_id, partitions=[partition])
             for name, topic_id, partition in self._forgotten
@@ -115,7 +115,7 @@ class FetchSession:
         return FetchRequest(
             max_wait_ms=BUSY_WAIT_MS if self._left_out else MAX_WAIT_MS,
             min_bytes=1,
-            max_bytes=MAX_ANSWER_BYTES,
+            max_bytes=MAX_RESPONSE_BYTES,
             session_id=self._id,
             session_epoch=self._epoch,
             topics=[*topics.values()],

@@ -224,16 +224,16 @@ class Fetcher:
         self.topics_changed.set()
 
     async def _find_offsets(self, leader: int) -> None:
-        wanted = {
+        requested = {
             position: (position.topic_id, position.start_at)
             for position in self._changed
             if position.fetched is None and self.has(position) and self._leader(position) == leader
         }
         try:
-            found, problem = await find_some_offsets(self._cluster, {each.where: each.start_at for each in wanted})
+            found, problem = await find_some_offsets(self._cluster, {each.where: each.start_at for each in requested})
         except BrokerError as error:
             found, problem = {}, error
-        for position, asked in wanted.items():
+        for position, asked in requested.items():
             if position.fetched is None and (position.topic_id, position.start_at) == asked and self.has(position):
                 if position.where in found:
                     self.seek(position, found[position.where])
@@ -242,14 +242,14 @@ class Fetcher:
 
     async def _find_leaders(self) -> None:
         await asyncio.sleep(0 if is_frozen(self._loop) else BEFORE_ASKING_S)
-        wanted = [position for position in self._changed if self.has(position) and self._leader(position) is None]
+        requested = [position for position in self._changed if self.has(position) and self._leader(position) is None]
         try:
-            codes = await self._cluster.refresh({position.where.topic for position in wanted})
+            codes = await self._cluster.refresh({position.where.topic for position in requested})
         except ClientError as error:
-            self._fail([position for position in wanted if self.has(position)], error)
+            self._fail([position for position in requested if self.has(position)], error)
             raise
         gone = []
-        for position in wanted:
+        for position in requested:
             if self._leader(position) is not None or not self.has(position):
                 continue
             name, partition = position.where
@@ -317,9 +317,9 @@ class Fetcher:
         session.is_asking = True
         request = session.request()
         version = min(connection.version(FETCH), LAST_VERSION_WITH_NAMES) if session.needs_names else None
-        answer = connection.send(request, MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s, version=version)
-        settle = guarded(lambda: self._answered(node_id, session, answer), "consumer", self.end)
-        answer.add_done_callback(lambda _: settle())
+        response = connection.send(request, MAX_WAIT_MS / 1000 + self._cluster.request_timeout_s, version=version)
+        settle = guarded(lambda: self._answered(node_id, session, response), "consumer", self.end)
+        response.add_done_callback(lambda _: settle())
 
     async def _connect(self, node_id: int) -> None:
         try:

@@ -67,7 +67,7 @@ class Login:
         key = hmac.digest(salted, b"Client Key", digest)
         signature = hmac.digest(hashlib.new(digest, key).digest(), transcript, digest)
         proof = bytes(left ^ right for left, right in zip(key, signature, strict=True))
-        answer = await exchange(final + b",p=" + b64encode(proof))
+        response = await exchange(final + b",p=" + b64encode(proof))
         expected = hmac.digest(hmac.digest(salted, b"Server Key", digest), transcript, digest)
-        if not hmac.compare_digest(answer.split(b",")[0], b"v=" + b64encode(expected)):
+        if not hmac.compare_digest(response.split(b",")[0], b"v=" + b64encode(expected)):
             raise LoginFailed("the broker couldn't prove that it knows the password, so it may be an impostor")

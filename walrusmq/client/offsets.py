@@ -58,13 +58,13 @@ def timestamp_of(moment: Moment) -> int:
     raise ValueError(f'{moment!r} is neither "earliest", "latest" nor a time (a datetime, or ms since 1970)')
 
 
-async def find_offsets(cluster: Cluster, wanted: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
+async def find_offsets(cluster: Cluster, requested: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
     """The first offset at or after a timestamp, for each partition; the end if there is none. Raises a ClientError."""
     backoff = Backoff(cluster.request_timeout_s)
     found: dict[TopicPartition, int] = {}
     while True:
         some, problem = await find_some_offsets(
-            cluster, {where: timestamp for where, timestamp in wanted.items() if where not in found}
+            cluster, {where: timestamp for where, timestamp in requested.items() if where not in found}
         )
         found.update(some)
         if problem is None:
@@ -75,18 +75,18 @@ async def find_offsets(cluster: Cluster, wanted: Mapping[TopicPartition, int]) -
 
 
 async def find_some_offsets(
-    cluster: Cluster, wanted: Mapping[TopicPartition, int]
+    cluster: Cluster, requested: Mapping[TopicPartition, int]
 ) -> tuple[dict[TopicPartition, int], ClientError | None]:
     """Try once. Returns the offsets found, and why the rest failed. Raises a leader's final errors."""
     by_leader: dict[int, dict[TopicPartition, int]] = defaultdict(dict)
     codes: dict[str, int] = {}
-    if unknown := {where.topic for where in wanted if cluster.metadata.leader(*where) is None}:
+    if unknown := {where.topic for where in requested if cluster.metadata.leader(*where) is None}:
         try:
             codes = await cluster.refresh(unknown)
         except ConnectError as error:
             return {}, error
     problem: ClientError | None = None
-    for where, timestamp in wanted.items():
+    for where, timestamp in requested.items():
         leader = cluster.metadata.leader(*where)
         if leader is None:
             code = codes.get(where.topic, ErrorCode.LEADER_NOT_AVAILABLE)
@@ -110,22 +110,22 @@ async def find_some_offsets(
 
 
 async def _ask_leader(
-    cluster: Cluster, leader: int, wanted: dict[TopicPartition, int], found: dict[TopicPartition, int]
+    cluster: Cluster, leader: int, requested: dict[TopicPartition, int], found: dict[TopicPartition, int]
 ) -> None:
     """Add what one leader knows to ``found``. Raises if anything is missing."""
     topics: dict[str, ListOffsetsTopic] = {}
-    for (topic, partition), timestamp in wanted.items():
+    for (topic, partition), timestamp in requested.items():
         asked = ListOffsetsPartition(partition_index=partition, timestamp=timestamp)
         topics.setdefault(topic, ListOffsetsTopic(name=topic)).partitions.append(asked)
     try:
         response = await cluster.ask_node(leader, ListOffsetsRequest(replica_id=CONSUMER, topics=[*topics.values()]))
     except ConnectError:
-        for where in wanted:
+        for where in requested:
             cluster.metadata.lose_leader(*where)  # another node may have taken over
         raise
     results = {(topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions}
     problem = None
-    for where, timestamp in wanted.items():
+    for where, timestamp in requested.items():
         result, what = results.get(where), f"finding an offset of {where}"
         if result is not None and result.error_code:
             cluster.metadata.lose_leader(*where)

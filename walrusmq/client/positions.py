@@ -251,9 +251,9 @@ class Position:
 
     def hand_out(self, max_records: int | None = None) -> list[Record]:
         """Return the next records that have arrived, even if they were stored in several batches."""
-        wanted, max_bytes = max_records or MAX_RUN, self._unpacked_bytes + MAX_JOINED_BYTES
+        requested, max_bytes = max_records or MAX_RUN, self._unpacked_bytes + MAX_JOINED_BYTES
         for _ in range(2 * MAX_JOINED_BATCHES):  # a batch takes at least two steps
-            is_enough = len(self.unpacked) - self.at >= wanted or self._unpacked_bytes > max_bytes
+            is_enough = len(self.unpacked) - self.at >= requested or self._unpacked_bytes > max_bytes
             if is_enough or (self._chunks is None and not self._batches):
                 break
             self._unpack_more()

@@ -43,7 +43,7 @@ class Reader:
         self._first_seen: dict[str, tuple[bytes, int]] = {}
         """The id and the partition count that each topic had when the consumer subscribed to it."""
 
-    async def poll(self, wanted: Collection[Position] | None = None) -> Position | None:
+    async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
         """Mark the caller's records as handled. Return a position with unpacked records, or None after a change."""
         fetcher, progress = self.fetcher, self.progress
         self._cluster.check_caller()
@@ -54,12 +54,12 @@ class Reader:
             progress.finish()  # another task may have read meanwhile
         if fetcher.failure is not None:
             raise fetcher.failure
-        if (current := progress.position) is not None and (wanted is None or current in wanted):
+        if (current := progress.position) is not None and (requested is None or current in requested):
             if self._unpack(current):
                 return current
             progress.position = None
         for position in fetcher.readable:
-            if wanted is None or position in wanted:
+            if requested is None or position in requested:
                 await asyncio.sleep(0)  # with a large backlog, nothing else would yield to the event loop
                 if not position.is_readable:
                     return None
@@ -201,9 +201,9 @@ class Reader:
 
     def _read_all(self) -> None:
         counts, positions = self.topics.counts, self.fetcher.positions
-        wanted = {TopicPartition(name, number) for name, count in counts.items() for number in range(count)}
-        self.drop(positions.keys() - wanted)
-        self.add(dict.fromkeys(sorted(wanted - positions.keys())), self.topic_ids(wanted))
+        requested = {TopicPartition(name, number) for name, count in counts.items() for number in range(count)}
+        self.drop(positions.keys() - requested)
+        self.add(dict.fromkeys(sorted(requested - positions.keys())), self.topic_ids(requested))
 
     def has_seen(self, name: str) -> bool:
         """Whether the consumer has ever subscribed to a topic of this name."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 from walrusmq.client.accumulator import Accumulator, TopicQueue
 from walrusmq.client.background_jobs import BackgroundJobs
-from walrusmq.client.batch import Identity, PartitionQueue
+from walrusmq.client.batch import PartitionQueue, ProducerIdentity
 from walrusmq.client.cluster import CREATION_TIMEOUT_S, Cluster
 from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, check
@@ -141,7 +141,7 @@ class Routes:
     async def _identify(self) -> None:
         response = await self._cluster.ask(InitProducerIdRequest(transactional_id=None))
         check(response.error_code, "getting a producer id")
-        self._accumulator.identity = Identity(response.producer_id, response.producer_epoch)
+        self._accumulator.identity = ProducerIdentity(response.producer_id, response.producer_epoch)
 
     async def _connect(self, node_id: int) -> None:
         try:
@@ -182,12 +182,12 @@ class Routes:
     async def _find_leaders(self) -> None:
         """Look up the topics whose records wait for partitions or leaders. Raises if some have to wait on."""
         accumulator = self._accumulator
-        wanted = dict.fromkeys(accumulator.unplaced)
-        wanted.update((queue.topic, None) for queue in accumulator.ready if self._leader(queue) is None)
-        new = dict.fromkeys(name for name in wanted if any(b.may_create for b in accumulator.topics[name].batches()))
+        requested = dict.fromkeys(accumulator.unplaced)
+        requested.update((queue.topic, None) for queue in accumulator.ready if self._leader(queue) is None)
+        new = dict.fromkeys(name for name in requested if any(b.may_create for b in accumulator.topics[name].batches()))
         await self._look_up(new, create=True)
-        await self._look_up([name for name in wanted if name not in new], create=False)
-        for name in wanted:
+        await self._look_up([name for name in requested if name not in new], create=False)
+        for name in requested:
             if name in accumulator.topics and (problem := accumulator.topics[name].problem) is not None:
                 raise problem
 

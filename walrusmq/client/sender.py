@@ -31,7 +31,7 @@ MAX_IN_FLIGHT = 5
 """Requests per connection. Other partitions wait, so that their batches grow instead of flooding the broker."""
 MAX_PARKED_S = 0.5
 """After this time, waiting partitions are rechecked: their records may have expired."""
-ANSWER_SLACK_S = 2.0
+RESPONSE_SLACK_S = 2.0
 """How much later than the broker's own timeout a response may arrive."""
 LAST_ATTEMPT_S = 1.0
 """A request gets at least this long, even if its records are about to expire."""
@@ -260,18 +260,18 @@ class Sender:
         request = ProduceRequest(acks=self._acks, timeout_ms=self._request_timeout_ms, topic_data=[*topics.values()])
         left_s = min(batch.deadline for batch in batches) - self._loop.time()
         try:
-            answer = connection.send(
+            response = connection.send(
                 request,
-                min(self._request_timeout_ms / 1000 + ANSWER_SLACK_S, max(left_s, LAST_ATTEMPT_S)),
-                expects_answer=self._acks != 0,
+                min(self._request_timeout_ms / 1000 + RESPONSE_SLACK_S, max(left_s, LAST_ATTEMPT_S)),
+                expects_response=self._acks != 0,
             )
         except ClientError as error:
             for batch in batches:
                 self._retry(batch, error)
             return
         self._in_flight[connection] += 1
-        settle = guarded(lambda: self._answered(connection, batches, answer), "producer", self._end)
-        answer.add_done_callback(lambda _: settle())
+        settle = guarded(lambda: self._answered(connection, batches, response), "producer", self._end)
+        response.add_done_callback(lambda _: settle())
 
     def _answered(
         self, connection: Connection, batches: list[Batch], answer: asyncio.Future[ProduceResponse | None]

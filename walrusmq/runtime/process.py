@@ -14,7 +14,7 @@ import time
 #: More handles than this gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
 #: The minimum that a node needs.
-LEAST_FILES = 16
+MIN_FILES = 16
 #: Reserved for HTTP, other nodes, the metadata log, and connections that are about to be refused.
 OTHER_FILES = 192
 #: Tried in this order if the soft limit can't be raised to the hard one (macOS says "unlimited" and then refuses it).
@@ -43,7 +43,7 @@ MEMORY_LIMIT_FILES = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory
 #: What a node needs besides its buffers.
 BASE_MEMORY_BYTES = 48 << 20
 #: Room for a few requests of the usual maximum size.
-LEAST_BUFFERED_BYTES = 4 << 20
+MIN_BUFFERED_BYTES = 4 << 20
 
 
 def room_for_buffers(wanted_bytes: int) -> int:
@@ -54,20 +54,20 @@ def room_for_buffers(wanted_bytes: int) -> int:
     """
     for path in MEMORY_LIMIT_FILES:
         with contextlib.suppress(OSError, ValueError), open(path, "rb") as limit:  # no such file, or it says "max"
-            return min(wanted_bytes, max(LEAST_BUFFERED_BYTES, (int(limit.read()) - BASE_MEMORY_BYTES) // 3))
+            return min(wanted_bytes, max(MIN_BUFFERED_BYTES, (int(limit.read()) - BASE_MEMORY_BYTES) // 3))
     return wanted_bytes
 
 
 def share_of_segments() -> int:
     """Half of the files that this process may open."""
     limit = _limit()
-    return MAX_SEGMENT_FILES if limit is None else max(LEAST_FILES, min(limit // 2, MAX_SEGMENT_FILES))
+    return MAX_SEGMENT_FILES if limit is None else max(MIN_FILES, min(limit // 2, MAX_SEGMENT_FILES))
 
 
 def room_for_connections(segment_files: int) -> int | None:
     """How many clients may connect alongside this many open segments. None if there is no limit."""
     limit = _limit()
-    return None if limit is None else max(LEAST_FILES, limit - segment_files - OTHER_FILES)
+    return None if limit is None else max(MIN_FILES, limit - segment_files - OTHER_FILES)
 
 
 def _limit() -> int | None:
@@ -134,8 +134,8 @@ def keep_freed_memory() -> bool:
     library = ctypes.CDLL(None)
     if not hasattr(library, "gnu_get_libc_version"):
         return False
-    wanted = ((M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES), (M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES))
-    taken = [library.mallopt(option, size) == 1 for option, size in wanted]
+    requested = ((M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES), (M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES))
+    taken = [library.mallopt(option, size) == 1 for option, size in requested]
     return all(taken)
 
 

@@ -17,7 +17,7 @@ MAX_FILE_BYTES = 1 << 20
 #: How much of the first line is examined to recognise an encoding without a byte order mark.
 SAMPLE_BYTES = 1024
 #: Fewer characters than this in another script could be binary data that looks like UTF-16 by chance.
-LEAST_SUSPICIOUS_CHARACTERS = 4
+MIN_SUSPICIOUS_CHARACTERS = 4
 
 UTF_8 = "UTF-8"
 #: UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
@@ -172,7 +172,7 @@ def _encoding_without_mark(sample: bytes) -> str:
             continue
         if 2 * sum(map(str.isascii, text)) > len(text):
             return encoding
-        if text.rfind("\n") >= LEAST_SUSPICIOUS_CHARACTERS:
+        if text.rfind("\n") >= MIN_SUSPICIOUS_CHARACTERS:
             suspected = encoding
     if suspected:
         raise UnreadableText(f"the text looks like {suspected} without a byte order mark: save it as UTF-8")

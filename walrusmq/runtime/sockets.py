@@ -73,8 +73,8 @@ def naming_setting(name: str, address: HostPort) -> Iterator[None]:
         reason = error.strerror if isinstance(error, socket.gaierror) else os.strerror(error.errno or 0)
         is_taken = error.errno == errno.EADDRINUSE
         advice = f"{by_holder(port)}; port 0 takes a free one" if is_taken else ""
-        told = f"can't listen on {host}:{port} (setting {name}): {reason}{advice}"
-        raise type(error)(error.errno, told) from error
+        reported = f"can't listen on {host}:{port} (setting {name}): {reason}{advice}"
+        raise type(error)(error.errno, reported) from error
 
 
 def by_holder(port: int) -> str:

@@ -14,7 +14,7 @@ DEADLINE_GRAIN_S = 0.1
 #: Alarms this close together fire at once, because a wake-up costs more than an alarm.
 ALARM_GRAIN_MS = 50
 #: Stale deadlines are purged once they outnumber the active ones by this many.
-LEAST_TO_CLEAR = 64
+MIN_TO_CLEAR = 64
 
 
 class Deferred:
@@ -115,7 +115,7 @@ class Alarms:
             return
         self._armed[group_id] = deadline_ms
         heapq.heappush(self._heap, (deadline_ms, group_id))
-        if len(self._heap) > LEAST_TO_CLEAR + 2 * len(self._armed):
+        if len(self._heap) > MIN_TO_CLEAR + 2 * len(self._armed):
             self._heap = [(deadline_ms, group_id) for group_id, deadline_ms in self._armed.items()]
             heapq.heapify(self._heap)
         self._set_timer()

@@ -19,7 +19,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.testing import maintenance
-from walrusmq.testing.broker_thread import ANSWER_S, BrokerThread, Forked
+from walrusmq.testing.broker_thread import RESPONSE_TIMEOUT_S, BrokerThread, Forked
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.contents import Contents, Group, Member, Span
 from walrusmq.testing.disk import TemporaryDisk
@@ -336,7 +336,7 @@ class Broker(Contents):
         self._node = None
         if node is not None:
             await end(node)
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 while node.is_stuck:
                     await node.stop()
         self._ending = None

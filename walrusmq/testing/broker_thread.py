@@ -17,7 +17,7 @@ __tracebackhide__ = True
 
 T = TypeVar("T")
 
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 """The timeout for each call into the thread. They take milliseconds unless the machine is busy."""
 
 
@@ -32,7 +32,7 @@ class Forked(RuntimeError):
 
 
 class BrokerThread(LoopThread):
-    """Runs coroutines for other threads until it is stopped. Each wait for it ends after `ANSWER_S`."""
+    """Runs coroutines for other threads until it is stopped. Each wait for it ends after `RESPONSE_TIMEOUT_S`."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -64,9 +64,9 @@ class BrokerThread(LoopThread):
 
     def result(self, future: Future[T]) -> T:
         """Wait for something that the thread does. Cancels it and raises TimeoutError if it takes too long."""
-        if not wait([future], ANSWER_S).done:
+        if not wait([future], RESPONSE_TIMEOUT_S).done:
             future.cancel()
-            raise TimeoutError(f"the broker didn't answer within {ANSWER_S:g} s")
+            raise TimeoutError(f"the broker didn't answer within {RESPONSE_TIMEOUT_S:g} s")
         if (error := future.exception()) is not None:
             raise error  # result() would add its own frames to the traceback
         return future.result()
@@ -83,7 +83,7 @@ class BrokerThread(LoopThread):
         def hold() -> None:
             if stands_still.set_running_or_notify_cancel():
                 stands_still.set_result(None)
-            while not self._may_go_on.wait(ANSWER_S):  # gevent refuses an endless wait for another thread
+            while not self._may_go_on.wait(RESPONSE_TIMEOUT_S):  # gevent refuses an endless wait for another thread
                 pass
 
         self._may_go_on.clear()
@@ -104,7 +104,7 @@ class BrokerThread(LoopThread):
         self.loop.call_soon_threadsafe(self._is_over.set)
         self.result(self._has_ended)
         if self._thread.is_alive():
-            self._thread.join(ANSWER_S)
+            self._thread.join(RESPONSE_TIMEOUT_S)
 
     def _serve(self) -> None:
         with asyncio.Runner(loop_factory=lambda: self.loop) as runner:

@@ -133,11 +133,11 @@ class FaultPlan:
     async def _after(self, outcome: Any, seconds: float) -> Any:
         ends_s = asyncio.get_running_loop().time() + seconds
         is_over = self._is_over
-        answer = await outcome if asyncio.iscoroutine(outcome) else outcome
+        response = await outcome if asyncio.iscoroutine(outcome) else outcome
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(ends_s):
                 await is_over.wait()
-        return answer
+        return response
 
 
 def api_named(request: str) -> Api:

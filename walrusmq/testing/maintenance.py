@@ -43,5 +43,5 @@ async def apply_retention(node: Services, retention: Retention) -> None:
 
 
 async def _seal_records(node: Services, partition: Partition) -> None:
-    if partition.log_end_offset > partition.log.facts.first_offset:
+    if partition.log_end_offset > partition.log.segment.first_offset:
         await node.requested_rollovers.roll_over(partition.topic_id, partition.index)

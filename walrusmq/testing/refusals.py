@@ -70,37 +70,37 @@ async def _metadata(
 ) -> MetadataResponse:
     """Fail each topic, but list the real nodes, which the client still needs."""
     request.allow_auto_topic_creation = False
-    answer = handle(request, context)
-    if not isinstance(answer, EncodedResponse):
-        answer = await answer
-    if isinstance(answer, EncodedResponse):
-        answer, _ = codec(MetadataResponse, context.api_version).decode(answer.body, 0)
-    answer.error_code = code
-    for topic in answer.topics:
+    response = handle(request, context)
+    if not isinstance(response, EncodedResponse):
+        response = await response
+    if isinstance(response, EncodedResponse):
+        response, _ = codec(MetadataResponse, context.api_version).decode(response.body, 0)
+    response.error_code = code
+    for topic in response.topics:
         topic.error_code, topic.partitions = code, []
-    refused: MetadataResponse = answer
+    refused: MetadataResponse = response
     return refused
 
 
 def _mirrored(asked: Any, kind: type, code: ErrorCode) -> Any:
     """Build the response struct that matches a request struct, with the error set."""
-    answer = kind()
+    response = kind()
     fields = schema_of(kind).fields
     inner = [field for field in fields if isinstance(field.type, Array) and is_declared(field.type.element)]
     inner = [field for field in inner if _has_error(field.type.element)]
     about = _first_structs(asked) if inner else []
     if about:
-        setattr(answer, inner[0].name, [_mirrored(each, inner[0].type.element, code) for each in about])
+        setattr(response, inner[0].name, [_mirrored(each, inner[0].type.element, code) for each in about])
     for field in fields:
         if field.name == "error_code" and not about:
-            answer.error_code = code
+            response.error_code = code
         elif field.name in OFFSETS:
-            setattr(answer, field.name, -1)
+            setattr(response, field.name, -1)
         elif field.name in NAMES:
             name = field.name if hasattr(asked, field.name) else SAME.get(field.name, "")
             if hasattr(asked, name):
-                setattr(answer, field.name, getattr(asked, name))
-    return answer
+                setattr(response, field.name, getattr(asked, name))
+    return response
 
 
 def _has_error(kind: type) -> bool:

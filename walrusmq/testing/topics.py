@@ -33,14 +33,14 @@ def plain_configs(topic: str, given: Mapping[str, object]) -> dict[str, str]:
 
 async def create_topic(node: Services, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:
     """Create a topic that can be used at once, on all nodes. Raises BrokerError, as `Admin` does."""
-    wanted = CreatableTopic(
+    requested = CreatableTopic(
         name=name,
         num_partitions=DEFAULT_COUNT if partitions is None else partitions,
         replication_factor=DEFAULT_COUNT,
         configs=[CreatableTopicConfig(name=config, value=value) for config, value in configs.items()],
     )
     try:
-        await node.proposer.propose(TopicPlanner(node.image, node.settings).plan(wanted, new_topic_id()))
+        await node.proposer.propose(TopicPlanner(node.image, node.settings).plan(requested, new_topic_id()))
     except KafkaError as error:
         raise BrokerError(error.code, f"creating topic {name}", str(error)) from None
     await node.proposer.others_have_applied()

@@ -86,7 +86,7 @@ async def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: E
 
 
 async def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applied_everywhere, "PATIENCE_MS", 50)
+    monkeypatch.setattr(applied_everywhere, "TIMEOUT_MS", 50)
 
     others = Others()
     lagging, silent = others.waiting(5, 2), others.waiting(5, 3)

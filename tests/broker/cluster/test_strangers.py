@@ -16,8 +16,8 @@ from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartit
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import AddLearner
 from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
-from walrusmq.consensus.transport.framing import read_answer
-from walrusmq.consensus.transport.hello import Identity
+from walrusmq.consensus.transport.framing import read_response
+from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.consensus.transport.raft_messages import to_wire
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
@@ -36,14 +36,14 @@ async def met_by(node: Node, node_id: int) -> AsyncIterator[RawDialer]:
     """A connection to the node from a peer that claims this id."""
     assert node.internal_address is not None
     async with RawDialer.to(Address(*node.internal_address)) as dialer:
-        await dialer.greet(Identity(node.cluster_id, node_id, bytes(16)))
+        await dialer.greet(HelloIdentity(node.cluster_id, node_id, bytes(16)))
         yield dialer
 
 
 async def answer(dialer: RawDialer, request: Any, response: type) -> Any:
     dialer.request(1, request)
     frame = await dialer.frame()
-    _, start = read_answer(frame)
+    _, start = read_response(frame)
     return codec(response, 0).decode(frame, start)[0]
 
 
@@ -125,5 +125,5 @@ async def test_an_unreadable_command_in_the_log_is_skipped_at_each_start(tmp_pat
             await node.log.propose(b"\x7f\xff\0\0")
         await node.proposer.propose(topic("later"))
     async with running_node(tmp_path) as node:
-        await until(lambda: node.life.is_serving)
+        await until(lambda: node.lifecycle.is_serving)
         assert list(node.image.topics_by_name) == ["later"]

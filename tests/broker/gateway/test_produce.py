@@ -13,7 +13,7 @@ from support.waiting import until
 
 from walrusmq.broker.gateway import produce as gateway
 from walrusmq.broker.gateway.lanes import Lanes
-from walrusmq.broker.gateway.link import Done, NoAnswer
+from walrusmq.broker.gateway.link import Done, NoResponse
 from walrusmq.broker.server.request_memory import RequestMemory
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
@@ -108,7 +108,7 @@ async def test_after_a_lost_answer_only_the_client_retries_and_no_later_batch_ov
     stage.send(1)
     broken, fresh = stage.change_link()
     stage.send(2)
-    broken.unanswered.popleft()(NoAnswer("killed", was_sent=True))
+    broken.unanswered.popleft()(NoResponse("killed", was_sent=True))
     stage.send(3)
     assert (stage.codes, fresh.got) == ([TIMED_OUT, NOT_LEADER, NOT_LEADER], [])
     stage.send(1, 2, 3)

@@ -124,7 +124,7 @@ async def test_other_long_responses_wait_for_memory_too(nodes, wires):
 
 
 async def test_clients_that_never_read_hold_up_others_only_briefly(nodes, wires, monkeypatch, caplog):
-    monkeypatch.setattr(response_memory, "SHORT_MEMORY_PATIENCE_S", 0.05)
+    monkeypatch.setattr(response_memory, "SHORT_MEMORY_TIMEOUT_S", 0.05)
     with memory_near_the_limit():
         for wire in wires:
             wire.send(fetch_from("large"), 11)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from walrusmq.broker.data_folder import Identity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.describe_configs import describe_configs
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
@@ -68,7 +68,7 @@ class Asker:
         node = SimpleNamespace(
             settings=settings,
             image=SimpleNamespace(topics_by_name=topics),
-            me=Identity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
+            me=NodeIdentity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )
         connection = SimpleNamespace(local_host="127.0.0.1", local_port=9092)
         self._context: Any = SimpleNamespace(node=node, connection=connection, slicer=TimeSlicer())

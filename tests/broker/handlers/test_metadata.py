@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from support.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_ANSWERS
-from walrusmq.broker.handlers.metadata import LEAST_PARTITIONS_TO_KEEP, metadata
+from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES
+from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverReason, RolloverSegment
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.protocol.errors import ErrorCode, KafkaStorageError, TopicAlreadyExists
@@ -276,7 +276,7 @@ def outcome(request: MetadataRequest, node: FakeNode, version: int = 12, **conne
     return asyncio.run(answered) if asyncio.iscoroutine(answered) else answered
 
 
-MANY = LEAST_PARTITIONS_TO_KEEP
+MANY = MIN_PARTITIONS_TO_KEEP
 
 
 def test_a_large_response_is_encoded_once_for_identical_requests() -> None:
@@ -334,6 +334,6 @@ def test_the_number_of_cached_responses_is_limited() -> None:
     node = with_topics("a", partitions=MANY)
     everything = MetadataRequest(topics=None)
     first = outcome(everything, node)
-    for port in range(1, MAX_ENCODED_ANSWERS + 1):
+    for port in range(1, MAX_ENCODED_RESPONSES + 1):
         outcome(everything, node, local_port=port)
     assert outcome(everything, node) is not first

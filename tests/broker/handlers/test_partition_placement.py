@@ -6,7 +6,7 @@ from walrusmq.broker.handlers.partition_placement import Placements
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.segments.facts import OpenSegment
+from walrusmq.segments.segment import OpenSegment
 
 
 def image_of(*node_ids: int) -> ClusterImage:

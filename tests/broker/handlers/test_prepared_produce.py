@@ -192,7 +192,7 @@ async def test_a_batch_goes_to_the_next_segment_after_a_rollover_during_recompre
         gate.set()
         await node.rollovers.begin(partition, "manual")
         assert only_partition(await wire.receive(produce("t", None), VERSION)).base_offset == 0
-        assert partition.log.facts.id == 2
+        assert partition.log.segment.id == 2
         assert (await put(wire, "t", keyed(b"b"))).base_offset == 1
 
 

@@ -102,8 +102,8 @@ async def join(wire: Wire) -> None:
 async def test_items_beyond_the_response_limit_get_an_error(
     tmp_path: Path, asked: Asked, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(response_sizes, "MAX_ANSWER_STRUCTS", 500)
-    monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
+    monkeypatch.setattr(response_sizes, "MAX_RESPONSE_STRUCTS", 500)
+    monkeypatch.setattr(response_sizes, "MAX_RESPONSE_BYTES", 1 << 20)
 
     async with node_with_all_of_it(tmp_path) as wire:
         parts = parts_of(asked, await wire.ask(repeated(asked, 100), asked.version))
@@ -115,7 +115,7 @@ async def test_items_beyond_the_response_limit_get_an_error(
 
 
 async def test_an_old_offset_fetch_is_refused_as_a_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(response_sizes, "MAX_ANSWER_BYTES", 1 << 20)
+    monkeypatch.setattr(response_sizes, "MAX_RESPONSE_BYTES", 1 << 20)
 
     async with node_with_all_of_it(tmp_path) as wire:
         topic = OffsetFetchRequestTopic(name="t", partition_indexes=[0] * 1000)
@@ -163,7 +163,7 @@ async def test_large_responses_are_built_one_at_a_time(
 
     async with node_with_all_of_it(tmp_path) as one:
         monkeypatch.setattr(response_sizes.ResponseSize, "grow", noting)
-        monkeypatch.setattr(response_sizes, "LARGE_ANSWER_STRUCTS", 0)
+        monkeypatch.setattr(response_sizes, "LARGE_RESPONSE_STRUCTS", 0)
         monkeypatch.setattr(time_slicer, "SLICE_S", 0.0)
         monkeypatch.setattr(time_slicer, "FIRST_S", 0.0)
         async with Wire(*await asyncio.open_connection(*one.writer.get_extra_info("peername"))) as two:

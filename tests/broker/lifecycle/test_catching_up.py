@@ -40,7 +40,7 @@ from walrusmq.runtime.time_slicer import run_to_end
 NEW_TOPIC_ID = bytes(range(16))
 
 
-class Elsewhere:
+class RemoteReader:
     """The other nodes' image, which advances without this node."""
 
     def __init__(self, node: Node) -> None:
@@ -66,7 +66,7 @@ async def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
     async with checked_node(tmp_path) as (node, wire):
         gone = await create_topic(wire, "gone")
         await wire.ask(produce("gone", batch_of(b"x")), 9)
-        there = Elsewhere(node)
+        there = RemoteReader(node)
         there.apply(DeleteTopic(topic_id=gone))
         there.apply(CreateTopic(topic_id=NEW_TOPIC_ID, name="new", partitions=[NewPartition(assigned=[1])] * 2))
         there.hand_over()
@@ -80,7 +80,7 @@ async def test_a_snapshot_creates_and_deletes_topics(tmp_path: Path) -> None:
 async def test_a_snapshot_applies_config_changes(tmp_path: Path) -> None:
     async with checked_node(tmp_path) as (node, wire):
         await create_topic(wire, "t")
-        there = Elsewhere(node)
+        there = RemoteReader(node)
         small = [NamedValue(name="max.message.bytes", value="100")]
         there.apply(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=small))
         there.apply(
@@ -101,7 +101,7 @@ async def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path:
         topic_id = await create_topic(wire, "t")
         for value in (b"a", b"b"):
             await wire.ask(produce("t", batch_of(value)), 9)
-        there = Elsewhere(node)
+        there = RemoteReader(node)
 
         async def lost(command: Any) -> Any:
             there.apply(command)
@@ -117,7 +117,7 @@ async def test_a_snapshot_completes_a_rollover_with_an_unknown_outcome(tmp_path:
         await rollover
         answer = await wire.ask(produce("t", batch_of(b"c")), 9)
         assert answer.responses[0].partition_responses[0].base_offset == 2
-        assert partition.log.facts.id == 2
+        assert partition.log.segment.id == 2
         below = await wire.ask(fetch("t", 0), 11)
         assert below.responses[0].partitions[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
         for offset in (1, 2):
@@ -130,7 +130,7 @@ async def test_a_partition_continues_after_the_records_of_interim_leaders(tmp_pa
     async with checked_node(tmp_path) as (node, wire):
         topic_id = await create_topic(wire, "t")
         await wire.ask(produce("t", batch_of(b"a")), 9)
-        there = Elsewhere(node)
+        there = RemoteReader(node)
         incarnation = there.apply(RegisterNode(node_id=2))
         is_replaced = asyncio.Event()
 
@@ -173,7 +173,7 @@ async def test_a_snapshot_removes_the_offsets_of_deleted_topics(tmp_path: Path) 
         ]
         committed = await wire.ask(OffsetCommitRequest(group_id="g", topics=topics), 8)
         assert [topic.partitions[0].error_code for topic in committed.topics] == [0, 0]
-        there = Elsewhere(node)
+        there = RemoteReader(node)
         there.apply(DeleteTopic(topic_id=gone))
         there.hand_over()
         answer = await wire.ask(OffsetFetchRequest(group_id="g", topics=None), 7)

@@ -19,8 +19,8 @@ from walrusmq.broker.data_folder import (
     FolderFormatError,
     FolderInUse,
     ForeignFolder,
-    Identity,
     IdentityMismatch,
+    NodeIdentity,
     new_cluster_id,
 )
 from walrusmq.runtime.files import OsFiles
@@ -58,7 +58,7 @@ class RecordingFiles(OsFiles):
         return call
 
 
-def opened(path: Path, node_id: int | None = None, cluster_id: str | None = None) -> Identity:
+def opened(path: Path, node_id: int | None = None, cluster_id: str | None = None) -> NodeIdentity:
     """Open and close a folder, and return its identity."""
     folder = DataFolder(str(path), OsFiles())
     try:
@@ -75,13 +75,13 @@ def test_a_new_folder_is_made_and_belongs_to_node_1_of_a_new_cluster(tmp_path: P
 
 
 def test_a_new_folder_takes_the_ids_that_are_given(tmp_path: Path) -> None:
-    assert opened(tmp_path / "data", 7, CLUSTER_ID) == Identity(7, CLUSTER_ID)
+    assert opened(tmp_path / "data", 7, CLUSTER_ID) == NodeIdentity(7, CLUSTER_ID)
 
 
 def test_stored_ids_are_used_if_the_given_ones_are_absent_or_equal(tmp_path: Path) -> None:
     opened(tmp_path, 7, CLUSTER_ID)
-    assert opened(tmp_path) == Identity(7, CLUSTER_ID)
-    assert opened(tmp_path, 7, CLUSTER_ID) == Identity(7, CLUSTER_ID)
+    assert opened(tmp_path) == NodeIdentity(7, CLUSTER_ID)
+    assert opened(tmp_path, 7, CLUSTER_ID) == NodeIdentity(7, CLUSTER_ID)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +101,7 @@ def test_an_id_mismatch_shows_both_values_and_both_fixes(
     assert all(value in message for value in (*values, setting, str(tmp_path)))
     assert f"leave {setting} out" in message
     assert "another data.dir" in message
-    assert opened(tmp_path) == Identity(7, CLUSTER_ID)
+    assert opened(tmp_path) == NodeIdentity(7, CLUSTER_ID)
 
 
 def test_node_json_has_the_node_id_cluster_id_and_format(tmp_path: Path) -> None:
@@ -130,8 +130,8 @@ def test_a_folder_still_opens_after_writing_node_json_failed(tmp_path: Path, cal
 @pytest.mark.parametrize("length", range(0, 60, 7))
 def test_a_leftover_temporary_node_json_is_overwritten(tmp_path: Path, length: int) -> None:
     (tmp_path / "node.json.new").write_bytes(b"x" * length)
-    assert opened(tmp_path, 3, CLUSTER_ID) == Identity(3, CLUSTER_ID)
-    assert opened(tmp_path) == Identity(3, CLUSTER_ID)
+    assert opened(tmp_path, 3, CLUSTER_ID) == NodeIdentity(3, CLUSTER_ID)
+    assert opened(tmp_path) == NodeIdentity(3, CLUSTER_ID)
 
 
 @pytest.mark.parametrize(

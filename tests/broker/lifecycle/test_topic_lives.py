@@ -103,9 +103,9 @@ def test_topics_can_be_created_and_deleted_while_in_use(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, seed: int
 ) -> None:
     async def scenario() -> None:
-        for life in range(LIVES):
+        for lifecycle in range(LIVES):
             async with running_node(tmp_path, monitor_check_ms=3, max_open_files=16) as node:
-                await live(node, seed * LIVES + life)
+                await live(node, seed * LIVES + lifecycle)
                 await check(node, tmp_path)
 
     asyncio.run(scenario())

@@ -25,10 +25,10 @@ FRAMES_EACH = 40
 LAST_CORRELATION_ID = b"last"
 LAST = struct.pack(">ihh4sh", 10, 18, 0, LAST_CORRELATION_ID, -1)
 """ApiVersions 0, which every broker answers."""
-MAX_ANSWER_BYTES = 1 << 24
+MAX_RESPONSE_BYTES = 1 << 24
 LINES_OF_A_LIFE = 10
 MAX_LINE_LENGTH = 500
-ANSWER_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 IMPATIENCE_S = 0.1
 """A mutated fetch may wait for minutes, so its client gives up early."""
 MAX_GROWTH_MB = 32
@@ -136,7 +136,7 @@ class Attacker:
 
     def _connect(self) -> socket.socket:
         if self._connection is None:
-            self._connection = socket.create_connection(self._address, ANSWER_S)
+            self._connection = socket.create_connection(self._address, RESPONSE_TIMEOUT_S)
             self._connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_AT_CLOSE)
             self._connection.settimeout(IMPATIENCE_S)
             self._stream = self._connection.makefile("rb")
@@ -148,7 +148,7 @@ class Attacker:
         if len(prefix) < SIZE_BYTES:
             return b""
         (size,) = struct.unpack(">i", prefix)
-        assert SIZE_BYTES <= size <= MAX_ANSWER_BYTES
+        assert SIZE_BYTES <= size <= MAX_RESPONSE_BYTES
         return self._stream.read(size)
 
     def close(self) -> None:

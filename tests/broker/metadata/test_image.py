@@ -49,7 +49,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from walrusmq.segments.facts import OpenSegment, SealedSegment
+from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 
 def refused(applied: Applied, command: Any, error: type[KafkaError], match: str | None = None) -> None:

@@ -29,7 +29,7 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOf
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments.compacted_files import CompactedFiles
-from walrusmq.segments.facts import SealedSegment
+from walrusmq.segments.segment import SealedSegment
 
 RECORDS_MS = 1_700_000_000_000
 SMALL_BYTES = 1000

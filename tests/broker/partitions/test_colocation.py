@@ -23,7 +23,7 @@ from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG
 
 SETTINGS: dict[str, Any] = {
@@ -114,7 +114,7 @@ async def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(t
         one, two, _ = nodes
         topic = two.image.topics_by_name["t"]
         facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
-        held = HeldSegment("t", topic.id, 0, facts)
+        held = LocalSegment("t", topic.id, 0, facts)
         with patch.object(two.partitions._copies, "_send_request", wraps=two.partitions._copies._send_request) as ask:
             await asyncio.gather(two.partitions._copies.move(held, 2, 1), two.partitions._copies.move(held, 2, 1))
         requests = [call.args[1] for call in ask.call_args_list]
@@ -129,9 +129,9 @@ async def test_a_move_counts_only_if_the_whole_segment_is_on_the_disk_of_its_new
         await write(nodes)
         one = nodes[0]
         topic = one.image.topics_by_name["t"]
-        held = [HeldSegment("t", topic.id, 0, facts) for facts in topic.partitions[0].sealed]
-        moved, lost = [each for each in held if each.facts.members == (1,) and each.facts.size_bytes]
-        (source,) = tmp_path.glob(f"1/topics/*/{moved.facts.id:010}.log")  # noqa: ASYNC240
+        held = [LocalSegment("t", topic.id, 0, facts) for facts in topic.partitions[0].sealed]
+        moved, lost = [each for each in held if each.segment.members == (1,) and each.segment.size_bytes]
+        (source,) = tmp_path.glob(f"1/topics/*/{moved.segment.id:010}.log")  # noqa: ASYNC240
         stored = source.read_bytes()
         given = {"join": "{}:{}".format(*one.internal_address), "internal_listen": free_address(), **SETTINGS}
         send = one.partitions._copies._send
@@ -149,7 +149,7 @@ async def test_a_move_counts_only_if_the_whole_segment_is_on_the_disk_of_its_new
             before = one.image.nodes[4].incarnation
             with patch.object(one.partitions._copies, "_send", restart_before_the_command), pytest.raises(KafkaError):
                 await one.partitions._copies.move(lost, 1, 4)
-            source.with_stem(f"{lost.facts.id:010}").unlink()
+            source.with_stem(f"{lost.segment.id:010}").unlink()
             with pytest.raises(KafkaStorageError, match="is missing"):
                 await one.partitions._copies.move(lost, 1, 4)
             await one.partitions._copies.move(moved, 1, 4)

@@ -54,7 +54,7 @@ async def exchange(server: HttpServer, sent: bytes) -> bytes:
     return answer
 
 
-async def read_answer(reader: asyncio.StreamReader) -> tuple[int, dict[str, str], bytes]:
+async def read_response(reader: asyncio.StreamReader) -> tuple[int, dict[str, str], bytes]:
     """One answer with a body: status, headers, body."""
     head = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")
     headers = dict(line.lower().split(": ", 1) for line in head[1:] if line)
@@ -64,7 +64,7 @@ async def read_answer(reader: asyncio.StreamReader) -> tuple[int, dict[str, str]
 async def ask(connection: tuple[asyncio.StreamReader, asyncio.StreamWriter]) -> None:
     reader, writer = connection
     writer.write(GET)
-    assert (await read_answer(reader))[0] == 200
+    assert (await read_response(reader))[0] == 200
 
 
 def closing(path: str, method: str = "GET") -> bytes:
@@ -211,7 +211,7 @@ async def test_a_connection_serves_one_request_after_another() -> None:
         reader, writer = await asyncio.open_connection(*server.address)
         for _ in range(3):
             writer.write(GET)
-            status, headers, body = await read_answer(reader)
+            status, headers, body = await read_response(reader)
             assert (status, headers["connection"], body) == (200, "keep-alive", b"ok\n")
         writer.close()
 
@@ -347,7 +347,7 @@ async def test_an_idle_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> 
     async with serving() as server:
         reader, writer = await asyncio.open_connection(*server.address)
         writer.write(GET)
-        await read_answer(reader)
+        await read_response(reader)
         with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
             await reader.readexactly(1)
         writer.close()
@@ -369,7 +369,7 @@ async def test_stopping_drops_open_connections_and_leaves_no_task() -> None:
     async with serving() as server:
         reader, writer = await asyncio.open_connection(*server.address)
         writer.write(GET)
-        await read_answer(reader)
+        await read_response(reader)
     assert not server.connections
     assert asyncio.all_tasks() == before
     with pytest.raises(OSError, match=r".*"):

@@ -186,7 +186,7 @@ async def test_a_client_that_does_not_read_its_responses_times_out(
 async def test_the_slowest_senders_are_dropped_when_memory_is_short(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(listener, "SHORT_MEMORY_PATIENCE_S", 0.05)
+    monkeypatch.setattr(listener, "SHORT_MEMORY_TIMEOUT_S", 0.05)
     monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.02)
 
     async with running_node(tmp_path, max_buffered_bytes=4 << 20) as node:
@@ -284,12 +284,12 @@ async def test_log_lines_about_invalid_requests_are_rate_limited(
 async def test_a_memory_error_only_closes_its_own_connection(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(least_bytes: int) -> bytearray:
+    def refuse(min_bytes: int) -> bytearray:
         raise MemoryError
 
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         assert (await wire.ask(HELLO, 3)).error_code == 0
-        monkeypatch.setattr(BufferPool, "take", lambda pool, least_bytes: refuse(least_bytes))
+        monkeypatch.setattr(BufferPool, "take", lambda pool, min_bytes: refuse(min_bytes))
         wire.writer.write(struct.pack(">i", 5_000_000) + bytes(100_000))
         assert await wire.is_closed_by_peer()
         assert (await other.ask(HELLO, 3)).error_code == 0

@@ -1,7 +1,7 @@
 from walrusmq.broker.server.request_memory import (
     LARGEST_POOLED_BYTES,
-    LEAST_BUFFER_BYTES,
     MAX_POOLED_BYTES,
+    MIN_BUFFER_BYTES,
     BufferPool,
     enlarged,
 )
@@ -17,7 +17,7 @@ def test_a_returned_buffer_is_lent_again() -> None:
 
 def test_lent_bytes_are_counted() -> None:
     pool = BufferPool()
-    one, two = pool.take(1), pool.take(LEAST_BUFFER_BYTES + 1)
+    one, two = pool.take(1), pool.take(MIN_BUFFER_BYTES + 1)
     assert pool.lent_bytes == len(one) + len(two)
     pool.give_back(one)
     pool.give_back(two)
@@ -37,7 +37,7 @@ def test_the_pool_stays_within_its_limits() -> None:
 
 def test_a_growing_frame_is_never_copied_in_large_pieces() -> None:
     needed, copied = 100 << 20, []
-    size = LEAST_BUFFER_BYTES
+    size = MIN_BUFFER_BYTES
     while size < needed:
         copied.append(size)
         size = enlarged(size, needed)

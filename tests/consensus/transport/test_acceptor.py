@@ -22,7 +22,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus.transport.errors import HelloRefused, TooManyJoining
 from walrusmq.consensus.transport.framing import FIRST_BUFFER_BYTES, request_frame
-from walrusmq.consensus.transport.hello import Identity
+from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.raft_messages import to_wire
 from walrusmq.protocol.codec import codec
@@ -38,7 +38,7 @@ from walrusmq.protocol.messages.internal.ping import PingRequest
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.protocol.schema import schema_of
 
-NEWCOMER = Identity(None, -1, bytes(16))
+NEWCOMER = HelloIdentity(None, -1, bytes(16))
 QUICK_VALUES = dataclasses.asdict(QUICK)
 FUZZED_CONNECTIONS = 150
 FORWARD_PROPOSE_KEY = 10_005

@@ -11,17 +11,17 @@ from hypothesis import strategies as st
 from walrusmq.consensus.transport.framing import (
     FIRST_BUFFER_BYTES,
     KEPT_BUFFER_BYTES,
-    LEAST_FRAME_BYTES,
+    MIN_FRAME_BYTES,
     FrameReader,
-    answer_frame,
-    read_answer,
     read_request,
+    read_response,
     request_frame,
+    response_frame,
 )
 from walrusmq.protocol.errors import MalformedMessage
 
 MAX_FRAME_BYTES = 1 << 16
-bodies = st.binary(min_size=LEAST_FRAME_BYTES, max_size=200) | st.integers(1, 4).map(lambda n: bytes(n << 11))
+bodies = st.binary(min_size=MIN_FRAME_BYTES, max_size=200) | st.integers(1, 4).map(lambda n: bytes(n << 11))
 
 
 def feed(reader: FrameReader, data: bytes, most: int = 1 << 30) -> list[bytes]:
@@ -56,10 +56,10 @@ def test_any_bytes_give_frames_within_the_limit_or_a_clear_error(data: bytes, mo
         frames = feed(reader, data, most)
     except MalformedMessage:
         return
-    assert all(LEAST_FRAME_BYTES <= len(frame) <= 100 for frame in frames)
+    assert all(MIN_FRAME_BYTES <= len(frame) <= 100 for frame in frames)
 
 
-@pytest.mark.parametrize("size", [-1, 0, LEAST_FRAME_BYTES - 1, MAX_FRAME_BYTES + 1, 0x7FFFFFFF, -0x80000000])
+@pytest.mark.parametrize("size", [-1, 0, MIN_FRAME_BYTES - 1, MAX_FRAME_BYTES + 1, 0x7FFFFFFF, -0x80000000])
 def test_an_invalid_frame_size_is_refused(size: int) -> None:
     with pytest.raises(MalformedMessage, match=f"a frame of {size} bytes"):
         feed(FrameReader(MAX_FRAME_BYTES), struct.pack(">i", size))
@@ -97,14 +97,14 @@ def test_requests_and_responses_round_trip() -> None:
     start = read_request(request[4:])
     assert (start.api_key, start.api_version, start.correlation_id) == (10_002, 3, 7)
     assert request[4 + start.body :] == b"body"
-    answer = answer_frame(7, b"body")
-    correlation_id, body = read_answer(answer[4:])
+    answer = response_frame(7, b"body")
+    correlation_id, body = read_response(answer[4:])
     assert (correlation_id, answer[4 + body :]) == (7, b"body")
 
 
-@given(st.binary(min_size=LEAST_FRAME_BYTES, max_size=40))
+@given(st.binary(min_size=MIN_FRAME_BYTES, max_size=40))
 def test_arbitrary_header_bytes_are_parsed_or_refused(data: bytes) -> None:
-    for read in (read_request, read_answer):
+    for read in (read_request, read_response):
         try:
             read(data)
         except MalformedMessage:

@@ -31,8 +31,8 @@ from walrusmq.consensus.transport.errors import (
     StaleIncarnation,
     WrongSecret,
 )
-from walrusmq.consensus.transport.framing import answer_frame, read_answer, request_frame
-from walrusmq.consensus.transport.hello import AcceptorHello, Identity, Peer
+from walrusmq.consensus.transport.framing import read_response, request_frame, response_frame
+from walrusmq.consensus.transport.hello import AcceptorHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.secret import PROOF_BYTES, Role, Secret
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -103,7 +103,7 @@ def test_the_dialer_rejects_an_acceptor_from_another_cluster() -> None:
 
 
 def test_a_node_without_a_cluster_may_only_join() -> None:
-    newcomer = Identity(None, -1, bytes([9]) * 16)
+    newcomer = HelloIdentity(None, -1, bytes([9]) * 16)
     _, seen = meet(dialer(newcomer, purpose=Purpose.JOIN, expected=-1), Acceptor())
     assert seen.node_id == -1
     assert isinstance(refused(dialer(identity(3, cluster_id=None)), Acceptor()), OtherCluster)
@@ -111,7 +111,7 @@ def test_a_node_without_a_cluster_may_only_join() -> None:
 
 
 def test_a_node_that_is_in_no_cluster_yet_says_so() -> None:
-    error = refused(dialer(identity(1)), Acceptor(Identity(None, -1, bytes([9]) * 16)))
+    error = refused(dialer(identity(1)), Acceptor(HelloIdentity(None, -1, bytes([9]) * 16)))
     assert isinstance(error, NotJoined)
     assert "hasn't joined any cluster yet" in str(error)
 
@@ -168,7 +168,7 @@ def test_the_dialer_rejects_an_acceptor_that_does_not_know_the_secret() -> None:
     assert proof_frame is not None
     forged = codec(HelloProofResponse, 0).encode(HelloProofResponse(proof=bytes(PROOF_BYTES)))
     with pytest.raises(WrongSecret):
-        asks.received(answer_frame(2, forged)[PREFIX_BYTES:])
+        asks.received(response_frame(2, forged)[PREFIX_BYTES:])
     assert asks.peer is None
 
 
@@ -178,7 +178,7 @@ def test_a_reflected_proof_is_rejected() -> None:
     assert proof_frame is not None
     reflected = codec(HelloProofResponse, 0).encode(HelloProofResponse(proof=proof_frame[-PROOF_BYTES - 1 : -1]))
     with pytest.raises(WrongSecret):
-        asks.received(answer_frame(2, reflected)[PREFIX_BYTES:])
+        asks.received(response_frame(2, reflected)[PREFIX_BYTES:])
 
 
 def test_a_dialer_with_a_secret_rejects_an_acceptor_that_asks_for_no_proof() -> None:
@@ -229,10 +229,10 @@ def test_tampering_with_the_hello_breaks_the_proof(what: str) -> None:
 def test_tampering_with_the_response_breaks_the_proof() -> None:
     asks, answers = dialer(secret=SECRET), Acceptor(secret=SECRET)
     answer_bytes = answers.received(asks.start()[PREFIX_BYTES:])
-    _, body = read_answer(answer_bytes[PREFIX_BYTES:])
+    _, body = read_response(answer_bytes[PREFIX_BYTES:])
     answer, _ = codec(HelloResponse, 0).decode(answer_bytes[PREFIX_BYTES + body :])
     answer.incarnation += 1
-    changed = answer_frame(1, codec(HelloResponse, 0).encode(answer))
+    changed = response_frame(1, codec(HelloResponse, 0).encode(answer))
     proof = asks.received(changed[PREFIX_BYTES:])
     assert proof is not None
     answers.received(proof[PREFIX_BYTES:])
@@ -285,7 +285,7 @@ def test_an_unknown_error_code_is_still_a_refusal() -> None:
     asks = dialer()
     asks.start()
     with pytest.raises(HelloRefused, match="the moon is full"):
-        asks.received(answer_frame(1, codec(HelloResponse, 0).encode(answer))[PREFIX_BYTES:])
+        asks.received(response_frame(1, codec(HelloResponse, 0).encode(answer))[PREFIX_BYTES:])
     assert HelloError(99) is HelloError.UNKNOWN
 
 
@@ -360,5 +360,5 @@ def _answered(secret: str | None = None, **fields: object) -> HelloRefused:
     asks = dialer(secret=secret)
     asks.start()
     with pytest.raises(HelloRefused) as caught:
-        asks.received(answer_frame(1, codec(HelloResponse, 0).encode(HelloResponse(**fields)))[PREFIX_BYTES:])  # type: ignore[arg-type]
+        asks.received(response_frame(1, codec(HelloResponse, 0).encode(HelloResponse(**fields)))[PREFIX_BYTES:])  # type: ignore[arg-type]
     return caught.value

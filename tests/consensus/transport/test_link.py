@@ -31,7 +31,7 @@ from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequ
 from walrusmq.runtime.address import Address
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
-PATIENCE_MS = 10_000
+TIMEOUT_MS = 10_000
 
 
 def peers_of(node: Node) -> set[int]:
@@ -66,7 +66,7 @@ async def test_a_node_that_starts_later_is_found() -> None:
 
 
 async def test_an_incoming_connection_skips_the_reconnect_backoff() -> None:
-    patient = dataclasses.replace(QUICK, reconnect_least_ms=60_000, reconnect_most_ms=60_000)
+    patient = dataclasses.replace(QUICK, reconnect_min_ms=60_000, reconnect_max_ms=60_000)
 
     one, other = await Node(1, times=patient).start(), await Node(2).start()
     await other.stop()
@@ -117,7 +117,7 @@ async def test_the_latest_peer_list_replaces_the_previous_one() -> None:
 async def test_pending_requests_fail_when_the_peer_stops() -> None:
     nodes = one, other = await cluster(2)
     other.answer = lambda request, peer: asyncio.sleep(60)
-    waiting = [asyncio.create_task(one.transport.request(2, HEARTBEAT, PATIENCE_MS)) for _ in range(3)]
+    waiting = [asyncio.create_task(one.transport.request(2, HEARTBEAT, TIMEOUT_MS)) for _ in range(3)]
     await until(lambda: len(other.requests) == 3)
     await other.stop()
     results = await asyncio.gather(*waiting, return_exceptions=True)
@@ -128,7 +128,7 @@ async def test_pending_requests_fail_when_the_peer_stops() -> None:
 async def test_pending_requests_fail_when_the_local_node_stops() -> None:
     nodes = one, other = await cluster(2)
     other.answer = lambda request, peer: asyncio.sleep(60)
-    waiting = asyncio.create_task(one.transport.request(2, HEARTBEAT, PATIENCE_MS))
+    waiting = asyncio.create_task(one.transport.request(2, HEARTBEAT, TIMEOUT_MS))
     await until(lambda: len(other.requests) == 1)
     await one.stop()
     with pytest.raises(ConnectionLost):
@@ -156,7 +156,7 @@ async def test_an_unresponsive_peer_is_disconnected_and_redialed(manner: Manner)
     one = await Node(1).start()
     one.transport.set_peers({2: await half_dead.start()})
     await until(lambda: one.transport.is_up(2))
-    waiting = asyncio.create_task(one.transport.request(2, HEARTBEAT, PATIENCE_MS))
+    waiting = asyncio.create_task(one.transport.request(2, HEARTBEAT, TIMEOUT_MS))
     with pytest.raises(ConnectionLost, match="silent"):
         await waiting
     await until(lambda: one.events[:3] == [("up", 2), ("down", 2), ("up", 2)])
@@ -208,7 +208,7 @@ async def test_a_full_bulk_connection_delays_no_heartbeat() -> None:
     for _ in range(100):
         one.transport.send(2, piece(1, 2, 1 << 18))
     for _ in range(20):
-        assert (await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).error_code == 0
+        assert (await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)).error_code == 0
     assert len(other.messages) == 0
     await stop_all(list(nodes))
 
@@ -238,11 +238,11 @@ async def test_unanswered_requests_delay_neither_heartbeats_nor_raft_messages() 
     beats = NodeHeartbeatResponse(term=3)
     other.answer = lambda request, peer: beats if isinstance(request, NodeHeartbeatRequest) else asyncio.sleep(60)
     command = ForwardProposeRequest(command=b"x")
-    waiting = [asyncio.create_task(one.transport.request(2, command, PATIENCE_MS)) for _ in range(6)]
+    waiting = [asyncio.create_task(one.transport.request(2, command, TIMEOUT_MS)) for _ in range(6)]
     await until(lambda: len(other.requests) == 5)
     (refused,) = [task.exception() for task in waiting if task.done()]
     assert isinstance(refused, TooMuchOutstanding)
-    assert (await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).term == 3
+    assert (await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)).term == 3
     for number in range(3):
         one.transport.send(2, answer(1, 2, number))
         await until(lambda: len(other.messages) == number + 1)  # noqa: B023
@@ -261,7 +261,7 @@ async def test_outstanding_requests_and_bytes_are_limited(limits: TransportLimit
     one.transport.set_peers({2: await deaf.start()})
     await until(lambda: one.transport.is_up(2))
     request = ForwardProposeRequest(command=bytes(command_bytes))
-    waiting = [asyncio.create_task(one.transport.request(2, request, PATIENCE_MS)) for _ in range(100)]
+    waiting = [asyncio.create_task(one.transport.request(2, request, TIMEOUT_MS)) for _ in range(100)]
     await until(lambda: any(task.done() for task in waiting))
     refused = [task for task in waiting if task.done()]
     assert {type(task.exception()) for task in refused} == {TooMuchOutstanding}

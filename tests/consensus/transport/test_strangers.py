@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequ
 from walrusmq.runtime.address import Address
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
-PATIENCE_MS = 10_000
+TIMEOUT_MS = 10_000
 
 
 async def story_of_strangers(one: Node, other: Node, caplog: pytest.LogCaptureFixture, *words: str) -> None:
@@ -99,7 +99,7 @@ async def test_hellos_carry_the_incarnation_after_registration() -> None:
     one.transport.registered(41)
     acquaint(one, other)
     await until(lambda: are_linked(one, other))
-    await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)
     assert other.requests[0][1].incarnation == 41
     await stop_all([one, other])
 
@@ -131,7 +131,7 @@ async def test_a_node_without_an_id_may_ask_to_join(secret: str | None) -> None:
     member = await Node(2, secret=secret).start()
     member.answer = lambda request, peer: JoinClusterResponse(node_id=7, controller_id=2)
     asking = newcomer(secret)
-    joined = await asking.transport.ask(member.address, JOIN, PATIENCE_MS)
+    joined = await asking.transport.ask(member.address, JOIN, TIMEOUT_MS)
     assert joined.node_id == 7
     request, peer = member.requests[0]
     assert (request, peer.node_id, peer.purpose, peer.is_proven) == (JOIN, -1, Purpose.JOIN, secret is not None)
@@ -141,9 +141,9 @@ async def test_a_node_without_an_id_may_ask_to_join(secret: str | None) -> None:
 async def test_a_failed_join_raises_a_specific_error() -> None:
     member = await Node(2).start()
     with pytest.raises(OtherCluster):
-        await newcomer(cluster_id=OTHER_CLUSTER).transport.ask(member.address, JOIN, PATIENCE_MS)
+        await newcomer(cluster_id=OTHER_CLUSTER).transport.ask(member.address, JOIN, TIMEOUT_MS)
     with pytest.raises(SecretNeeded):
-        await newcomer(SECRET).transport.ask(member.address, JOIN, PATIENCE_MS)
+        await newcomer(SECRET).transport.ask(member.address, JOIN, TIMEOUT_MS)
     await member.stop()
     with pytest.raises(PeerUnreachable):
-        await newcomer().transport.ask(member.address, JOIN, PATIENCE_MS)
+        await newcomer().transport.ask(member.address, JOIN, TIMEOUT_MS)

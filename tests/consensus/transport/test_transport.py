@@ -15,9 +15,9 @@ from support.waiting import until
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES, Entry
 from walrusmq.consensus.raft.types import AppendRequest
 from walrusmq.consensus.transport.errors import (
-    AnswerTimedOut,
     PeerUnreachable,
     RequestTooLarge,
+    ResponseTimedOut,
     TransportError,
 )
 from walrusmq.consensus.transport.limits import TransportLimits
@@ -29,7 +29,7 @@ from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequ
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 JOIN = JoinClusterRequest(host="127.0.0.1", port=9093, version="1.0.0")
-PATIENCE_MS = 10_000
+TIMEOUT_MS = 10_000
 MESSAGES = 500
 
 
@@ -86,9 +86,9 @@ async def test_a_request_gets_its_answer_even_if_a_later_one_is_faster() -> None
         return ForwardProposeResponse(index=len(request.command))
 
     other.answer = slow
-    first = asyncio.create_task(one.transport.request(2, ForwardProposeRequest(command=b"1"), PATIENCE_MS))
+    first = asyncio.create_task(one.transport.request(2, ForwardProposeRequest(command=b"1"), TIMEOUT_MS))
     await until(lambda: len(other.requests) == 1)
-    second = await one.transport.request(2, ForwardProposeRequest(command=b"22"), PATIENCE_MS)
+    second = await one.transport.request(2, ForwardProposeRequest(command=b"22"), TIMEOUT_MS)
     assert second.index == 2
     gate.set()
     assert (await first).index == 1
@@ -109,16 +109,16 @@ async def test_handler_errors_become_error_codes_and_keep_the_connection_open(ca
 
     nodes = one, other = await cluster(2)
     other.answer = lambda request, peer: fail(NoController("ask node 3"))
-    refused = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    refused = await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)
     assert (refused.error_code, refused.error_message) == (ErrorCode.NOT_CONTROLLER, "ask node 3")
     other.answer = lambda request, peer: fail(ZeroDivisionError("a defect"))
-    failed = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    failed = await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)
     assert failed.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
     other.answer = lambda request, peer: "no response at all"
-    nonsense = await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+    nonsense = await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)
     assert nonsense.error_code == ErrorCode.UNKNOWN_SERVER_ERROR
     other.answer = lambda request, peer: fail(NoController("x" * 40_000))
-    assert len((await one.transport.request(2, HEARTBEAT, PATIENCE_MS)).error_message) == 1000
+    assert len((await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)).error_message) == 1000
     assert "a NodeHeartbeat request of node 1 failed" in caplog.text
     assert (one.transport.counters.connections_dialed, one.transport.counters.connections_lost) == (3, {})
     await stop_all(list(nodes))
@@ -147,11 +147,9 @@ async def test_a_slow_request_times_out_without_closing_the_connection() -> None
         return ForwardProposeResponse(index=9)
 
     other.answer = slow
-    with pytest.raises(AnswerTimedOut):
+    with pytest.raises(ResponseTimedOut):
         await one.transport.request(2, ForwardProposeRequest(command=b"1"), 20)
-    longer_than_silence = asyncio.create_task(
-        one.transport.request(2, ForwardProposeRequest(command=b"2"), PATIENCE_MS)
-    )
+    longer_than_silence = asyncio.create_task(one.transport.request(2, ForwardProposeRequest(command=b"2"), TIMEOUT_MS))
     await asyncio.sleep(3 * QUICK.control_silence_ms / 1000)
     gate.set()
     assert (await longer_than_silence).index == 9
@@ -163,13 +161,13 @@ async def test_an_impossible_send_fails_immediately() -> None:
     one = await Node(1, limits=TransportLimits(control_frame_bytes=1000)).start()
     assert not one.transport.send(2, answer(1, 2, 0))
     with pytest.raises(PeerUnreachable):
-        await one.transport.request(2, HEARTBEAT, PATIENCE_MS)
+        await one.transport.request(2, HEARTBEAT, TIMEOUT_MS)
     assert one.transport.counters.raft_messages_dropped == {"not_connected": 1}
     other = await Node(2).start()
     acquaint(one, other)
     await until(lambda: are_linked(one, other))
     with pytest.raises(RequestTooLarge):
-        await one.transport.request(2, ForwardProposeRequest(command=bytes(1000)), PATIENCE_MS)
+        await one.transport.request(2, ForwardProposeRequest(command=bytes(1000)), TIMEOUT_MS)
     await stop_all([one, other])
 
 
@@ -202,7 +200,7 @@ async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) 
     before = Belongings.now()
     one = await Node(1).start()
     one.meet({2: member.address})
-    asking = asyncio.create_task(one.transport.ask(member.address, JOIN, PATIENCE_MS))
+    asking = asyncio.create_task(one.transport.ask(member.address, JOIN, TIMEOUT_MS))
     for _ in range(turns):
         await asyncio.sleep(0)
     await one.stop()
@@ -222,7 +220,7 @@ async def test_a_stopped_transport_does_not_dial() -> None:
     one.meet({2: other.address})
     assert Belongings.now() == before
     with pytest.raises(PeerUnreachable):
-        await one.transport.ask(other.address, JOIN, PATIENCE_MS)
+        await one.transport.ask(other.address, JOIN, TIMEOUT_MS)
     await stop_all(list(nodes))
 
 

@@ -13,7 +13,7 @@ from support.segment_stores import TOPIC_ID
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (
     MARKER_FILE,
-    TrustedPoint,
+    RecoveryPoint,
     leave_marker,
     read_checkpoint,
     take_marker,
@@ -23,7 +23,7 @@ from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
 
 files = OsFiles()
 points = st.builds(
-    TrustedPoint,
+    RecoveryPoint,
     segment_id=st.integers(1, 2**64 - 1),
     first_offset=st.integers(0, 2**63 - 1),
     end_offset=st.integers(0, 2**63 - 1),
@@ -33,7 +33,7 @@ points = st.builds(
     producers=st.binary(max_size=50),
 )
 keys = st.tuples(st.binary(min_size=16, max_size=16), st.integers(0, 2**32 - 1))
-POINT = TrustedPoint(3, 100, 120, 4096, 7, 5, b"producers")
+POINT = RecoveryPoint(3, 100, 120, 4096, 7, 5, b"producers")
 
 
 def a_folder(parent: Path) -> PartitionFolder:
@@ -67,7 +67,7 @@ def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
 
 
 @given(st.dictionaries(keys, points, max_size=5))
-def test_a_marker_can_only_be_read_once(tmp_path_factory, found: dict[tuple[bytes, int], TrustedPoint]) -> None:  # type: ignore[no-untyped-def]
+def test_a_marker_can_only_be_read_once(tmp_path_factory, found: dict[tuple[bytes, int], RecoveryPoint]) -> None:  # type: ignore[no-untyped-def]
     folder = tmp_path_factory.mktemp("data")
     leave_marker(files, str(folder), found)
     assert take_marker(files, str(folder)) == found

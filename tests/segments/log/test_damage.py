@@ -11,7 +11,7 @@ from support.segment_stores import a_partition, a_store, append, append_durably,
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.segments.log import damage
-from walrusmq.segments.log.damage import LogPlace, Stretch, find_damage, scan_in_order
+from walrusmq.segments.log.damage import ByteRange, LogPlace, find_damage, scan_in_order
 
 PLACE = LogPlace(first_offset=0, leader_epoch=3)
 
@@ -27,7 +27,7 @@ def a_log(*contents: bytes) -> tuple[bytes, list[int]]:
     return log, starts
 
 
-def stretches(log: bytes) -> list[Stretch]:
+def stretches(log: bytes) -> list[ByteRange]:
     """The damage that a scan of the log finds."""
 
     def read(size: int, position: int) -> bytes:
@@ -50,7 +50,7 @@ def test_a_flipped_bit_only_affects_its_own_batch() -> None:
             flipped = bytearray(log)
             flipped[position] ^= 1 << bit
             is_epoch = position - start in range(12, 16)  # outside the checksum, and not used here
-            assert stretches(bytes(flipped)) == ([] if is_epoch else [Stretch(start, end)]), position - start
+            assert stretches(bytes(flipped)) == ([] if is_epoch else [ByteRange(start, end)]), position - start
 
 
 def test_several_damaged_places_are_found() -> None:
@@ -58,7 +58,7 @@ def test_several_damaged_places_are_found() -> None:
     wiped = bytearray(log)
     for number in (1, 4, 5):
         wiped[starts[number] : starts[number] + 70] = bytes(70)
-    assert stretches(bytes(wiped)) == [Stretch(starts[1], starts[2]), Stretch(starts[4], starts[6])]
+    assert stretches(bytes(wiped)) == [ByteRange(starts[1], starts[2]), ByteRange(starts[4], starts[6])]
 
 
 def test_a_log_that_was_cut_anywhere_has_a_torn_tail_and_no_damage() -> None:
@@ -75,7 +75,7 @@ def test_the_search_gives_up_after_too_many_fake_batches(monkeypatch: pytest.Mon
     wrong = bytearray(log)
     for start in starts[1:8]:
         wrong[start + 65] ^= 1
-    assert stretches(bytes(wrong)) == [Stretch(starts[1], len(log))], "all of it is kept elsewhere"
+    assert stretches(bytes(wrong)) == [ByteRange(starts[1], len(log))], "all of it is kept elsewhere"
 
 
 async def test_intact_batches_after_a_damaged_one_survive_a_kill(
@@ -161,6 +161,6 @@ async def test_data_after_a_hole_left_by_a_power_loss_is_set_aside(
 def test_a_power_cut_after_a_repair_leaves_the_old_log_or_the_new(tmp_path: Path, seed: int) -> None:
     disk, log = CrashDisk(tmp_path, seed), tmp_path / "log"
     log.write_bytes(b"good BAD good")
-    damage.take_out(disk, str(log), [Stretch(5, 9)], str(tmp_path / "kept"))
+    damage.take_out(disk, str(log), [ByteRange(5, 9)], str(tmp_path / "kept"))
     disk.power_on()
     assert log.read_bytes() in (b"good BAD good", b"good good")

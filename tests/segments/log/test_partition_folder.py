@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from support.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.partition_folder import (
     INDEX,
     LOG,
@@ -20,6 +19,7 @@ from walrusmq.segments.log.partition_folder import (
     folder_name,
     parse_folder_name,
 )
+from walrusmq.segments.segment import SealedSegment
 
 
 @given(st.binary(min_size=16, max_size=16), st.integers(0, 2**31 - 1))

@@ -21,8 +21,8 @@ from support.segment_stores import (
     values,
 )
 
-from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.records.header import parse_header
 from walrusmq.segments.log import index_files, sealed_log
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.sealed_log import ENTRY_OVERHEAD_BYTES, IndexBeingRebuilt, IndexCache

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from walrusmq.segments.facts import OpenSegment, SealedSegment, is_taken_over
+from walrusmq.segments.segment import OpenSegment, SealedSegment, is_taken_over
 
 FIRST = SealedSegment(1, 1, 0, 0, 10, 700, 5, 0, (1,))
 SECOND = SealedSegment(2, 2, 1, 10, 20, 700, 5, 10, (2,))

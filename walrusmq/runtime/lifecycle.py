@@ -9,7 +9,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class Life:
+class Lifecycle:
     """The state of one run of a node. The node's owner waits for ``has_failed``, and then stops it."""
 
     def __init__(self) -> None:

@@ -14,11 +14,11 @@ from walrusmq.protocol.records.scan import DamagedLog, scan_headers, scan_verifi
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly
-from walrusmq.segments.facts import SealedSegment
 from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.lookups import search_sealed
 from walrusmq.segments.reading import OffsetInGap, cut_sealed
+from walrusmq.segments.segment import SealedSegment
 
 MAX_OPEN = 256
 """How many segments keep their files open."""
@@ -32,27 +32,27 @@ Key = tuple[bytes, int, int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class HeldSegment:
+class LocalSegment:
     """A sealed segment of another node's partition."""
 
     topic: str
     topic_id: bytes
     index: int
-    facts: SealedSegment
+    segment: SealedSegment
 
     @property
     def key(self) -> Key:
-        return self.topic_id, self.index, self.facts.id, self.facts.generation
+        return self.topic_id, self.index, self.segment.id, self.segment.generation
 
 
-class Stretch(NamedTuple):
+class BatchRange(NamedTuple):
     """Whole batches of a segment, and the offset after them. That offset is -1 if they are damaged."""
 
     records: bytes
     next_offset: int
 
 
-class HeldSegments:
+class LocalSegments:
     """Reads held segments on the search thread. Used on the event loop."""
 
     def __init__(self, files: Files, searches: Background) -> None:
@@ -61,7 +61,7 @@ class HeldSegments:
         self._logs: OrderedDict[Key, SealedLog] = OrderedDict()
         self._recent_reads: Counter[tuple[Key, int]] = Counter()
 
-    async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> Stretch:
+    async def read(self, key: Key, make_log: Callable[[], SealedLog], offset: int, max_bytes: int) -> BatchRange:
         """Whole batches, starting with the one that holds `offset`. Empty if there are none at or after it.
 
         Raises KafkaStorageError, IndexBeingRebuilt, OSError.
@@ -70,19 +70,19 @@ class HeldSegments:
         try:
             region = cut_sealed(self._files, log, offset, max_bytes, minimum_one=True)
         except OffsetInGap:
-            return Stretch(b"", log.facts.end_offset)
+            return BatchRange(b"", log.segment.end_offset)
         assert region is not None, "one batch is always read"
         if len(self._recent_reads) >= MAX_RECENT_READS:
             self._recent_reads.clear()
         self._recent_reads[key, offset] += 1
         is_repeated = self._recent_reads[key, offset] % VERIFY_EVERY == 0
         try:
-            stretch = await self._searches.run(partial(self._read, region, log.indexes().offsets, is_repeated))
+            batch_range = await self._searches.run(partial(self._read, region, log.indexes().offsets, is_repeated))
         finally:
             region.handle.unpin()
-        if stretch.next_offset < 0:
-            log.doubt()
-        return stretch
+        if batch_range.next_offset < 0:
+            log.mark_suspect()
+        return batch_range
 
     async def first_since(
         self, key: Key, make_log: Callable[[], SealedLog], timestamp: int, start_offset: int
@@ -112,7 +112,7 @@ class HeldSegments:
             self._logs.move_to_end(key)
         return log
 
-    def _read(self, region: FileRegion, index: OffsetIndex, is_repeated: bool) -> Stretch:
+    def _read(self, region: FileRegion, index: OffsetIndex, is_repeated: bool) -> BatchRange:
         end = region.position + region.size
         records = read_exactly(self._files, region.handle.fd, region.size, region.position)
         begin = max(index.floor_position(end - 1)[1], region.position)  # near the end, or at the first batch
@@ -128,4 +128,4 @@ class HeldSegments:
                     pace.step()
             for _, header in scan_headers(read, begin, end):
                 next_offset = header.last_offset + 1
-        return Stretch(records, next_offset)
+        return BatchRange(records, next_offset)

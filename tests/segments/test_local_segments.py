@@ -8,7 +8,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
 
-from walrusmq.segments.held_segments import HeldSegment
+from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.producers import encode_snapshot
 
 LENGTH_AT = 8
@@ -28,7 +28,7 @@ async def test_a_batch_with_a_damaged_header_is_sent_unchanged(tmp_path: Path) -
     data[second + LENGTH_AT + 1] ^= 0x10
     log.write_bytes(data)  # noqa: ASYNC240
 
-    stretch = await store.read_held(HeldSegment("t", TOPIC_ID, 0, sealed), 0, 1 << 20)
+    stretch = await store.read_held(LocalSegment("t", TOPIC_ID, 0, sealed), 0, 1 << 20)
 
     assert stretch.records == bytes(data)
     assert stretch.next_offset == first.end_offset
