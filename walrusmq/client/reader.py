@@ -101,7 +101,7 @@ class Reader:
         for each in assigned:
             each.until = None
         while True:
-            problem = None
+            problem, backoff = None, backoff or Backoff(self._cluster.request_timeout_s)
             if is_first or any(map(self._lacks_end, assigned)):
                 problem = await self._find_ends()
                 is_first = is_first and isinstance(problem, ConnectError)
@@ -109,7 +109,6 @@ class Reader:
             if left:
                 backoff = None
             elif problem is not None:
-                backoff = backoff or Backoff(self._cluster.request_timeout_s)
                 await backoff.wait("finding the ends of the partitions", problem)
             elif self.is_rebalancing:
                 await self.fetcher.change()
