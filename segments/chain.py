@@ -1,6 +1,6 @@
 """A partition's sealed segments in order, with lookups by offset, time and epoch, and with retention.
 
-Lookups bisect over the chain's facts: their cost hardly grows with its length.
+Lookups bisect over the chain's metadata: their cost hardly grows with its length.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from walrusmq.segments.segment import SealedSegment
 
 
 class Chain:
-    """Sealed segments by their facts. A segment's log is opened when it is first asked for."""
+    """Sealed segments by their metadata. A segment's log is opened when it is first asked for."""
 
     __slots__ = ("_first_offsets", "_logs", "_make_log", "_max_timestamps", "holds", "sealed")
 
@@ -25,7 +25,7 @@ class Chain:
         holds: Callable[[SealedSegment], bool] = lambda segment: True,
     ) -> None:
         self.sealed = list(sealed)
-        """The facts, oldest first."""
+        """The metadata, oldest first."""
         self.holds = holds
         """Whether a segment's files are on this node."""
         self._make_log = make_log
@@ -68,7 +68,7 @@ class Chain:
         self._max_timestamps = None
 
     def drop_below(self, offset: int) -> list[SealedSegment]:
-        """Remove the segments that end at or before `offset`, and return their facts."""
+        """Remove the segments that end at or before `offset`, and return their metadata."""
         count = bisect_right(self.sealed, offset, key=lambda segment: segment.end_offset)
         dropped = self.sealed[:count]
         del self.sealed[:count]

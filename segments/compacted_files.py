@@ -87,7 +87,7 @@ class CompactedFiles:
     def compact(
         self, segment: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
     ) -> SealedSegment | None:
-        """Write a segment's next generation and return its facts. Size 0 means empty, and None means unchanged.
+        """Write a segment's next generation and return its metadata. Size 0 means empty, and None means unchanged.
 
         If the segment must stay in the chain, its last batch is kept, even without records.
         """
@@ -135,7 +135,7 @@ class _Writer:
     def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int) -> None:
         self._files = files
         self._folder = folder
-        self._facts = segment
+        self._segment = segment
         self._generation = generation
         self._indexes = SegmentIndexes(segment.first_offset)
         self._max_timestamp = NO_TIMESTAMP
@@ -156,9 +156,9 @@ class _Writer:
             self._write()
 
     def finish(self) -> SealedSegment:
-        """Sync the file, and return its facts."""
+        """Sync the file, and return its metadata."""
         self._write()
-        files, segment = self._files, self._facts
+        files, segment = self._files, self._segment
         if self._max_timestamp < 0:  # the file's time is the age of its records
             written_ms = files.modified_ms(self._folder.file(segment.id, LOG, segment.generation))
             files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
@@ -180,7 +180,7 @@ class _Writer:
     def discard(self) -> None:
         """Discard the new generation."""
         self._close()
-        self._folder.remove_log(self._facts.id, self._generation)
+        self._folder.remove_log(self._segment.id, self._generation)
 
     def _write(self) -> None:
         write_exactly(self._files, self._fd, b"".join(self._waiting), self._position)

@@ -1,6 +1,6 @@
 """Finding records by their timestamp, as ListOffsets asks for them.
 
-The chain's facts give the segment, an index gives the starting point, and headers give the batch. Only that batch is
+The chain's metadata gives the segment, an index the starting point, and headers give the batch. Only that batch is
 unpacked, on a thread, since it may hold a million records.
 
 Headers may claim a later time than any of their records has. So a lookup's cost is limited. Beyond the limit, the

@@ -134,7 +134,7 @@ class Partition(PartitionLog):
         self.recovery: Recovery | None = None
         """The result of recovery at startup, or None for a partition that had no files."""
         self.sealed: SealedSegment | None = None
-        """The facts of the open segment once `seal` (in `sealing`) has found them."""
+        """The metadata of the open segment once `seal` (in `sealing`) has found it."""
         self.next_producers: Snapshot | None = None
         """The producer state at the next segment's first offset, if `seal` couldn't write it."""
         self.acknowledgements = Acknowledgements()

@@ -262,7 +262,7 @@ class PartitionLog(ABC):
         return newest_ms is not None and newest_ms < timestamp
 
     def move_log_start(self, offset: int) -> list[SealedSegment]:
-        """Advance the log start to `offset`. Removes the sealed segments before it, and returns their facts.
+        """Advance the log start to `offset`. Removes the sealed segments before it, and returns their metadata.
 
         Nothing happens for an offset below the current start. The files are removed in the background.
         """

@@ -1,4 +1,4 @@
-"""Seals an open segment: determines its exact facts, and writes its companion files on the file thread.
+"""Seals an open segment: determines its exact metadata, and writes its companion files on the file thread.
 
 None of these files is essential, because they can be rebuilt from the logs. So a full disk doesn't stop a segment from
 being sealed.
@@ -36,7 +36,7 @@ class SegmentGone(Exception):
 
 
 async def seal(partition: Partition) -> SealedSegment:
-    """After `Partition.stop`: the open segment's exact facts, once all of it is synced (unless `fsync` is `never`).
+    """After `Partition.stop`: the open segment's exact metadata, once all of it is synced (unless `fsync` is `never`).
 
     If a sync has failed, the segment ends where it was last synced. Raises SegmentGone.
     """
@@ -127,9 +127,9 @@ def _cut(files: Files, path: str, size: int) -> None:
 
 
 def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> tuple[SealedSegment, bool]:
-    """The facts of a log that has stopped at its end. Its indexes and the next segment's first files are written.
+    """The metadata of a log that has stopped at its end. Its indexes and the next segment's first files are written.
 
-    If that fails, False is returned along with the facts.
+    If that fails, False is returned along with the metadata.
     """
     segment = log.segment
     sealed = SealedSegment(

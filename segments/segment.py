@@ -1,4 +1,4 @@
-"""What the cluster image knows about a partition's segments: the chain's facts, as RolloverSegment recorded them.
+"""What the cluster image knows about a partition's segments: the metadata that RolloverSegment recorded.
 
 Leader epochs here are the ones that clients see. An epoch is usually one less than the id of its first segment, so a
 new topic begins with epoch 0, as in Kafka. A topic whose name has been in use begins higher, and a restore skips many
@@ -18,7 +18,7 @@ NO_TIMESTAMP = -1
 
 @dataclass(frozen=True, slots=True)
 class SealedSegment:
-    """An immutable segment with its exact facts.
+    """An immutable segment with its exact metadata.
 
     Entries are `end_offset - first_offset`. `max_timestamp_offset` is where the first batch with the largest timestamp
     (ms) begins, by its header.

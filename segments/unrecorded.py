@@ -93,7 +93,7 @@ class FoundSegments:
         return finish(self._files, log, None, producers.snapshot(self._now_ms))[0]
 
     def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
-        """The facts of the generation that is here, for a segment that `look` has returned. Raises OSError."""
+        """The metadata of the generation that is here, for a segment that `look` has returned. Raises OSError."""
         generation = found = min(self._generations[segment.id])
         if generation < segment.generation:  # the next one to be recorded must have a greater number
             generation = segment.generation + 1

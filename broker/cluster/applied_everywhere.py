@@ -10,7 +10,7 @@ import asyncio
 import heapq
 from itertools import count
 
-from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse

@@ -20,7 +20,7 @@ from walrusmq.runtime.sockets import bound_socket, naming_setting
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
     from walrusmq.broker.cluster.node_status import Described
-    from walrusmq.broker.cluster.peer_calls import PeerHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 

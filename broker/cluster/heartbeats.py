@@ -10,7 +10,7 @@ from collections.abc import Callable
 from math import inf
 
 from walrusmq.broker.cluster.liveness import Heartbeat
-from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.node_parts import NodeParts

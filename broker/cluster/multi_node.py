@@ -13,8 +13,8 @@ from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
-from walrusmq.broker.cluster.peer_calls import PeerHandlers
-from walrusmq.broker.cluster.peers import Peers
+from walrusmq.broker.cluster.peer_calls import Peers
+from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.voters import next_change

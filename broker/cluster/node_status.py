@@ -8,7 +8,7 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 import walrusmq
-from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.placement import is_draining
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.configuration import Member

@@ -1,39 +1,243 @@
-"""How nodes call each other: a `SendRequest` on one side, and the `PeerHandlers` of all packages on the other."""
+"""Calls other nodes over this node's connections, and checks who may send it messages."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+import asyncio
+import logging
+import os
+import socket
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any
 
+import walrusmq
+from walrusmq.broker.cluster.membership import Joined, Joining
+from walrusmq.broker.cluster.peer_handlers import PeerHandlers
+from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
+from walrusmq.broker.data_folder import FORMAT_VERSION
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
+from walrusmq.consensus.raft.configuration import Configuration
+from walrusmq.consensus.raft.errors import NotLeader, UnsoundMessage
+from walrusmq.consensus.raft.types import NOBODY, Message
+from walrusmq.consensus.transport.counters import TransportCounters
+from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
+from walrusmq.consensus.transport.hello import HelloIdentity as TransportIdentity
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import InvalidRequest, KafkaError
-from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY
-from walrusmq.protocol.schema import schema_of
+from walrusmq.consensus.transport.secret import Secret
+from walrusmq.consensus.transport.transport import Transport
+from walrusmq.protocol.errors import ErrorCode, InvalidRequest
+from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
+from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+from walrusmq.protocol.messages.internal.relay import RelayRequest
+from walrusmq.runtime.address import Address, HostPort
+from walrusmq.runtime.sockets import farthest, is_wildcard, naming_setting, reachable
 
-SendRequest = Callable[[int, Any, float], Awaitable[Any]]
-"""Sends a request to any node, even this one, with a timeout in ms. Raises TransportError: NotSent, OutcomeUnknown."""
-PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
-"""Returns the response to a peer's request, or raises a KafkaError to refuse it."""
+logger = logging.getLogger("walrusmq.cluster")
+
+START_ID_BYTES = 16
+MAX_STRANGERS_LOGGED = 64
+"""The maximum number of non-members that get a log line."""
 
 
-class PeerHandlers:
-    """Handlers by request type."""
+class Peers:
+    """Handles ``internal.listen``. It acts as the transport's `Receiver`, and as the metadata log's `Peers`."""
 
-    def __init__(self) -> None:
-        self._handlers: dict[type, PeerHandler] = {}
+    def __init__(
+        self, parts: NodeParts, handlers: PeerHandlers,
+        counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
+    ) -> None:  # fmt: skip
+        """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
+        self._me = parts.me
+        self._settings = parts.settings
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._handlers = handlers
+        self._when_moved = when_moved
+        self._when_lost = when_lost
+        self._bound: HostPort = ("", 0)
+        self._towards: HostPort | None = None
+        """The address of another machine. The route to it determines this node's advertised address."""
+        if parts.settings.join:
+            self._towards = parts.settings.join[0].host, parts.settings.join[0].port
+        self._start_id = os.urandom(START_ID_BYTES)
+        secret = None if parts.settings.cluster_secret is None else Secret(parts.settings.cluster_secret.text)
+        # before it has joined, a node has neither id nor cluster
+        self.transport = Transport(
+            TransportIdentity(parts.me.cluster_id or None, parts.me.node_id, self._start_id),
+            Address(parts.settings.internal_listen.host, parts.settings.internal_listen.port),
+            self,
+            secret=secret,
+            counters=counters,
+        )
+        self._relays = Relays(self.transport, self.serve, self.received)
+        handlers.add({RelayRequest: self._relays.answer})
+        self._members: Configuration | None = None
+        self._introduced: dict[int, Address] = {}
+        """The controller's member list, used until the local log includes the leader."""
+        self._strangers: set[int] = set()
+        """The ignored nodes that have already been logged."""
+        self._is_open = False
 
-    def add(self, handlers: Mapping[type, PeerHandler]) -> None:
-        """Register more handlers."""
-        assert not self._handlers.keys() & handlers.keys(), "a request type has only one handler"
-        self._handlers.update(handlers)
+    async def listen(self, listening: socket.socket | None) -> HostPort:
+        """Accept peers on the given socket, or on the configured address. Returns the bound address.
 
-    async def handle(self, request: Any, peer: Peer) -> Any:
-        """Call the handler. A refusal becomes an error response."""
+        Raises OSError, SecretNeeded.
+        """
+        with naming_setting("internal.listen", self._settings.internal_listen):
+            bound = await self.transport.start(listening)
+        self._bound = bound.host, bound.port
+        self._advertise()
+        return self._bound
+
+    async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
+        """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused."""
+        joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
+        self.transport.identity = replace(self.transport.identity, cluster_id=joined.cluster_id, node_id=joined.node_id)
+        self._introduced = joined.members
+        return joined
+
+    async def rediscover(self, seeds: Sequence[HostPort]) -> None:
+        """Ask for the other members' addresses, if the log doesn't have them yet. Raises JoinRefused."""
+        self._introduced = (await self._ask_to_join(self._me.node_id, self._me.cluster_id, seeds)).members
+
+    async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> Joined:
+        async def request_for(seed: HostPort) -> JoinClusterRequest:
+            # This node finds its own address from the route to a seed. A container's name resolves only once it runs.
+            if is_wildcard(self._bound) and not is_wildcard(await asyncio.to_thread(reachable, self._bound, seed)):
+                self.find_own_address([seed])
+            return self._join_request(node_id, cluster_id)
+
+        return await Joining(self.transport, request_for, seeds).join()
+
+    def open(self) -> None:
+        """Start handling peer messages, now that the metadata log is open."""
+        self._is_open = True
+
+    async def stop(self) -> None:
+        """Close every connection."""
+        await self._relays.stop()
+        await self.transport.stop()
+
+    @property
+    def has_met(self) -> bool:
+        """Whether this node has learned the addresses of others."""
+        return bool(self._introduced)
+
+    def introduce(self, members: dict[int, Address]) -> None:
+        """Accept the controller's member list, which may be ahead of the local log."""
+        self._introduced = members
+        self._members = None  # so that the next turn connects to them
+
+    def follow_members(self) -> None:
+        """Update the connections to match the members in the metadata log."""
+        if self._me.incarnation > self.transport.identity.incarnation:
+            self.transport.registered(self._me.incarnation)
+        core = self._proposer.log.core
+        members = core.configuration
+        if self._introduced and members.member(core.leader) is not None:
+            self._introduced, self._members = {}, None
+        if members is not self._members:
+            self._members = members
+            known = {member.node_id: Address(member.host, member.port) for member in members.members}
+            self.transport.set_peers(self._introduced | known)
+            self.find_own_address([each for node_id, each in known.items() if node_id != self._me.node_id])
+
+    def _is_member(self, node_id: int) -> bool:
+        """Whether the node belongs to the cluster, according to the log or a controller."""
+        return self._proposer.log.core.is_member(node_id) or node_id in self._introduced
+
+    def reached_at(self, listen: HostPort) -> HostPort:
+        """Translate a listen address into a reachable one. A wildcard becomes the address that routes to the peers."""
+        return reachable(listen, self._towards)
+
+    def find_own_address(self, others: Sequence[HostPort]) -> None:
+        """If this node listens on all interfaces, find the address that routes to these peers."""
+        before, self._towards = self._towards, farthest(others) or self._towards
+        self._advertise()
+        if self._towards != before:
+            self._when_moved()
+
+    def _advertise(self) -> None:
+        host, port = self.reached_at(self._bound)
+        if not is_wildcard((host, port)):
+            self.transport.is_reached_at(Address(host, port))
+
+    def own_request(self) -> JoinClusterRequest:
+        """The request with which a member reports its address and checks its membership."""
+        return self._join_request(self._me.node_id, self._me.cluster_id)
+
+    def _join_request(self, node_id: int, cluster_id: str | None) -> JoinClusterRequest:
+        host, port = self.reached_at(self._bound)
+        return JoinClusterRequest(
+            node_id=node_id, cluster_id=cluster_id, start_id=self._start_id, host=host, port=port,
+            version=walrusmq.__version__, format_version=FORMAT_VERSION, feature_level=FEATURE_LEVEL,
+        )  # fmt: skip
+
+    def received(self, node_id: int, message: Message) -> None:
+        """Handle a Raft message, if it is valid and comes from a member."""
+        if not self._is_open:
+            return
+        if not self._is_member(node_id):
+            self._ignore(node_id, "it isn't a member of the cluster")
+            return
         try:
-            handler = self._handlers.get(type(request))
-            if handler is None:
-                raise InvalidRequest(f"{type(request).__name__} isn't served here")
-            return await handler(request, peer)
-        except KafkaError as error:
-            api = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0]
-            return api.response(error_code=error.code, error_message=str(error) or error.code.name)
+            self._proposer.log.received(message)
+        except UnsoundMessage as error:
+            self._ignore(node_id, str(error))
+
+    def _ignore(self, node_id: int, why: str) -> None:
+        """Log an ignored node once, up to a limit. A removed node finds out by asking."""
+        if node_id in self._image.removed_nodes or node_id in self._strangers:
+            return
+        if len(self._strangers) < MAX_STRANGERS_LOGGED:
+            self._strangers.add(node_id)
+            logger.warning("ignoring Raft messages from node %d: %s", node_id, why)
+
+    async def serve(self, request: Any, peer: Peer) -> Any:
+        """Answer another node's request. A non-member may only ask to join."""
+        if not self._is_open:
+            raise InvalidRequest("this node is starting, and isn't a member of its cluster yet")
+        if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
+            raise InvalidRequest(f"node {peer.node_id} isn't a member of the cluster")
+        return await self._handlers.handle(request, peer)
+
+    def is_expected(self, node_id: int) -> bool:
+        """Whether the cluster considers the node live, or it hasn't registered yet."""
+        registered = self._image.nodes.get(node_id)
+        return registered is None or registered.is_live
+
+    def peer_up(self, peer: Peer) -> None:
+        """Do nothing: senders retry by themselves."""
+
+    def peer_down(self, node_id: int) -> None:
+        """Report that the peer may be down."""
+        self._when_lost(node_id)
+
+    async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
+        """Send a request to another node. Raises NotSent, OutcomeUnknown."""
+        return await self._relays.request(node_id, request, timeout_ms)
+
+    def send(self, node_id: int, message: Message) -> None:
+        """Send a Raft message. It may be lost."""
+        self._relays.send(node_id, message)
+
+    async def forward(self, node_id: int, command: bytes, timeout_s: float) -> tuple[int, int]:
+        """Forward a command to the leader, and return its position in the log.
+
+        Raises NotLeader, ProposalUncertain, ProposalRefused.
+        """
+        timeout_ms = min(int(timeout_s * 1000), CALL_TIMEOUT_MS)
+        request = ForwardProposeRequest(timeout_ms=timeout_ms, command=command)
+        try:
+            response: ForwardProposeResponse = await self.request(node_id, request, timeout_ms)
+        except NotSent as error:
+            raise NotLeader(NOBODY) from error
+        except OutcomeUnknown as error:
+            raise ProposalUncertain(f"the controller, node {node_id}, didn't answer: the outcome is unknown") from error
+        if response.error_code == ErrorCode.NOT_CONTROLLER:
+            raise NotLeader(response.controller_id)
+        if response.error_code != ErrorCode.NONE:
+            raise ProposalRefused(f"the controller, node {node_id}, refused: {response.error_message}")
+        return response.index, response.term

@@ -13,7 +13,7 @@ from collections.abc import Set
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
-from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
 from walrusmq.broker.metadata.image import NodeInUse, NodeNotRegistered

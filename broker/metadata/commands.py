@@ -167,7 +167,7 @@ class CreatePartitions:
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class RolloverSegment:
-    """Seal the open segment with these facts, and open the next one.
+    """Seal the open segment with this metadata, and open the next one.
 
     It is refused unless segment, leader and incarnation are current, so a repeat has no effect.
     """
@@ -219,7 +219,7 @@ class AllocateProducerIds:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class CompactSegment:
-    """A sealed segment was rewritten without its superseded records. These are the facts of its new log.
+    """A sealed segment was rewritten without its superseded records. This is the metadata of its new log.
 
     Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment leaves the chain. The
     command is refused unless the generation is newer than the current one, so a repeat has no effect.

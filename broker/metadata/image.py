@@ -93,8 +93,8 @@ class ClusterImage(ImageState):
         """Apply a command and return its result. Raises a KafkaError if it is refused.
 
         Results: RegisterNode its incarnation; CreateTopic, CreatePartitions and DeleteTopic the TopicImage;
-        RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the segment's new facts, or None
-        if it has left the chain; MoveSegment the segment's new facts; AllocateProducerIds the first id; else None.
+        RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the new segment, or None
+        if it has left the chain; MoveSegment the new segment; AllocateProducerIds the first id; else None.
         """
         return run_to_end(self._applying(index, command))
 

@@ -55,7 +55,7 @@ class PartitionImage:
         self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
         next_incarnations: tuple[int, ...], epoch_floor: int,
     ) -> RolledOver:  # fmt: skip
-        """Seal the open segment with the command's facts, which have been checked, and open the next.
+        """Seal the open segment with the command's metadata, which has been checked, and open the next.
 
         An empty segment is dropped from the chain if the leader changes, because idle partitions move now and then.
         """
@@ -104,7 +104,7 @@ class PartitionImage:
         return dropped
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:
-        """Apply the command's validated facts. Returns None if nothing is left of the segment."""
+        """Apply the command's validated metadata. Returns None if nothing is left of the segment."""
         if not command.size_bytes:
             del self.sealed[place]
             return None

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.cluster.peer_calls import SendRequest
+from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.describe_activity import (

@@ -28,7 +28,7 @@ MAX_READ_BYTES = 8 << 20
 """The limit on key and value bytes read for one response. The rest isn't shown."""
 MAX_CHARACTERS = 1_000
 """Each key and value is truncated to this length."""
-PATIENCE_S = 10.0
+TIMEOUT_S = 10.0
 FORWARDED = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 """Headers that mark a request as forwarded by a proxy."""
 
@@ -53,7 +53,7 @@ class LastRecords:
             TopicPartition(topic.name, index): (partition.log_start_offset, gaps_of(partition))
             for index, partition in enumerate(topic.partitions[:MAX_PARTITIONS])
         }
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await self._one_by_one.acquire()
         try:
             return await _on_thread(lambda: asyncio.run(_last_records(bootstrap, starts)))
@@ -77,7 +77,7 @@ def _on_thread(work: Callable[[], T]) -> asyncio.Future[T]:
 
 
 async def _last_records(bootstrap: str, starts: Mapping[TopicPartition, tuple[int, Gaps]]) -> list[dict[str, Any]]:
-    async with asyncio.timeout(PATIENCE_S), Consumer(bootstrap, auto_offset_reset="latest") as consumer:
+    async with asyncio.timeout(TIMEOUT_S), Consumer(bootstrap, auto_offset_reset="latest") as consumer:
         await consumer.assign(starts)
         await consumer.seek_to("latest")
         for where, (start, gaps) in starts.items():

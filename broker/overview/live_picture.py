@@ -157,7 +157,7 @@ class LivePicture:
             self._number += 2  # everybody needs a whole picture
             return
         touched, self._touched = self._touched, {}
-        change = self._facts()
+        change = self._current_state()
         change["groups"] = groups
         change["chains"] = {
             topic.name: {index: self._chain(topic, index) for index in indexes}
@@ -185,7 +185,7 @@ class LivePicture:
             if topic is not None:
                 shown = topic_json(topic, self._activity, self._settings)
                 topics.append(f"{json.dumps(topic.name)}:{json.dumps(shown, separators=(',', ':'))}")
-        details = self._facts() | {
+        details = self._current_state() | {
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
             "bootstrap": client_address(self._image, self._me.node_id),
@@ -194,7 +194,7 @@ class LivePicture:
         }
         return _event("picture", f'{json.dumps(details, separators=(",", ":"))[:-1]},"topics":{{{",".join(topics)}}}}}')
 
-    def _facts(self) -> Json:
+    def _current_state(self) -> Json:
         """The small values, which are sent every time."""
         image, activity, controller = self._image, self._activity, self._controller()
         return {

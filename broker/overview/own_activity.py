@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import PeerHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
     from walrusmq.broker.handlers.context import Services

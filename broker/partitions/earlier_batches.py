@@ -23,7 +23,7 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.log.producers import HAND_OVER_MS, is_behind
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock

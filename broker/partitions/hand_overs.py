@@ -24,7 +24,7 @@ from walrusmq.segments.append_queue import Done, HandedOver
 from walrusmq.segments.partition import Appended
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
     from walrusmq.segments.partition import Partition
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from contextlib import AsyncExitStack
 
-    from walrusmq.broker.cluster.peer_calls import PeerHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.decommission import Decommission
     from walrusmq.broker.partitions.segment_copies import SegmentCopies

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from walrusmq.broker.cluster.peer_calls import PeerHandler
+from walrusmq.broker.cluster.peer_handlers import PeerHandler
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.partitions.hand_overs import Successor
 from walrusmq.broker.partitions.led_partitions import LedPartitions

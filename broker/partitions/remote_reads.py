@@ -19,7 +19,7 @@ from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import SealedSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import SendRequest
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -19,7 +19,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequest, RollOverResponse
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import PeerHandler, SendRequest
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler, SendRequest
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer

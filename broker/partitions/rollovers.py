@@ -20,7 +20,7 @@ from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.sealing import SegmentGone, seal
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer

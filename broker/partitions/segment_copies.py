@@ -18,7 +18,7 @@ from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_calls import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.settings import Settings

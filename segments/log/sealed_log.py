@@ -1,6 +1,6 @@
-"""The log file of a sealed segment. It is checked against its facts on first use, and its indexes load on demand.
+"""The log file of a sealed segment. It is checked against its metadata on first use. Its indexes load on demand.
 
-The facts are exact, so any extra bytes in the file are ignored. A short or missing file is damaged: its intact parts
+The metadata is exact, so extra bytes in the file are ignored. A short or missing file is damaged: its intact parts
 stay readable, and reads skip the gaps.
 """
 
@@ -107,7 +107,7 @@ class SealedLog:
             self._cache.remove(self)
 
     def adopt(self, log: OpenLog) -> None:
-        """Adopt a newly sealed segment's open file and in-memory indexes, which match its facts."""
+        """Adopt a newly sealed segment's open file and in-memory indexes, which match its metadata."""
         self.file = log.file
         self._is_checked = True
         self._cache.put(self, log.indexes)

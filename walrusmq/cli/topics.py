@@ -139,7 +139,7 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        described = [await _facts(admin, await existing(admin, name)) for name in names]
+        described = [await _topic_details(admin, await existing(admin, name)) for name in names]
         gaps = {} if as_json else await find_gaps(admin.describe_segments, names)
     if as_json:
         click.echo(json.dumps(described, indent=2))
@@ -163,7 +163,7 @@ async def existing(admin: Admin, name: str) -> TopicDescription:
         raise
 
 
-async def _facts(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
+async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
     led = [each.partition for each in topic.partitions if each.leader >= 0]  # only a leader can report offsets
     first = await admin.find_offsets(topic.name, "earliest", partitions=led)
     end = await admin.find_offsets(topic.name, "latest", partitions=led)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=10007, kind="request", versions="0", flexible="0+")
 class DescribeNodeRequest:
-    """Ask for the current facts."""
+    """Ask for the node's current state."""
 
 
 @struct

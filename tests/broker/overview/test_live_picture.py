@@ -123,7 +123,7 @@ async def test_a_failure_to_update_the_picture_reaches_the_page(tmp_path, monkey
         assert problems == ["This page is out of date. The node's log says why."]
         while (await events.next())[1]["problems"]:
             continue
-        monkeypatch.delattr(live_picture.LivePicture, "_facts")
+        monkeypatch.delattr(live_picture.LivePicture, "_current_state")
         with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):  # noqa: PT012
             while True:
                 await events.next()
