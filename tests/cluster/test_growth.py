@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from support.broker_process import BrokerProcess, installed_command
 from support.clusters import ClusterOfProcesses, cluster
-from support.frequent_snapshots import COMMAND
+from support.frequent_snapshots import COMMAND, SNAPSHOT_EVERY_ENTRIES
 from support.metadata_callers import Callers
 from support.raw_client import RawClient
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually
@@ -106,9 +106,17 @@ def remove(nodes: ClusterOfProcesses, node_id: int, through: int) -> None:
     nodes.nodes[node_id].wait_ended()
 
 
-def grow_and_shrink(nodes: ClusterOfProcesses) -> float:
+def fill_log_until_snapshots(nodes: ClusterOfProcesses) -> None:
+    """So that the next node starts from a snapshot. Each command has a time limit, but their total has none."""
+    with Callers([nodes.nodes[2].bootstrap], prefix="before", on=[2, 3]) as callers:
+        while (done := callers.done) < SNAPSHOT_EVERY_ENTRIES and not callers.failures:
+            eventually(lambda: callers.done > done or callers.failures)
+    assert not callers.failures
+    eventually(lambda: all(any((node.data / "metadata").glob("*.snapshot")) for node in nodes.nodes.values()))
+
+
+def grow_and_shrink(nodes: ClusterOfProcesses, controller: int) -> float:
     """Add a fourth node through a follower, remove the controller so that the new node votes, then remove it too."""
-    controller = nodes.controller(1)
     stay = sorted(set(nodes.nodes) - {controller})
     make_steady_topic(nodes, stay)
     addresses = [nodes.nodes[node_id].bootstrap for node_id in stay]
@@ -146,14 +154,14 @@ def grow_and_shrink(nodes: ClusterOfProcesses) -> float:
 def longest_gap_s(folder: Path) -> float:
     with cluster(folder, 3, COMMAND) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
-        # so that the fourth node starts from a snapshot
-        with Callers([nodes.nodes[2].bootstrap], prefix="before", on=[2, 3]) as callers:
-            eventually(lambda: any((nodes.nodes[1].data / "metadata").glob("*.snapshot")))
-        assert not callers.failures
-        gap_s = grow_and_shrink(nodes)
+        fill_log_until_snapshots(nodes)
+        controller = nodes.controller(1)
+        gap_s = grow_and_shrink(nodes, controller)
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
-        log = "".join(node.log_text() for node in nodes.nodes.values())
-        assert log.index("node 4 joined") < log.index("the voters are now 2, 3, 4")
+        by_time = sorted(line for node in nodes.nodes.values() for line in node.log_text().splitlines())
+        log = "\n".join(by_time)
+        voters = ", ".join(str(node_id) for node_id in nodes.nodes if node_id != controller)
+        assert log.index("node 4 joined") < log.index(f"the voters are now {voters}")
     return gap_s
 
 
