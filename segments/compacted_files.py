@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING
 
+from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.record_bytes import batch_keys
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.runtime.background import Pace
@@ -24,9 +24,6 @@ from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionF
 from walrusmq.segments.log.small_files import unwrap, wrap
 from walrusmq.segments.lookups import batch_with_max_timestamp
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
-
-if TYPE_CHECKING:
-    from walrusmq.protocol.records.header import BatchHeader
 
 WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""

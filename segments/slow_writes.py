@@ -12,18 +12,15 @@ import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.segments.commit import StoreCounters
+from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, ValidatedBatch
-
-if TYPE_CHECKING:
-    from walrusmq.runtime.files import Files
-    from walrusmq.segments.commit import StoreCounters
-    from walrusmq.segments.log.handles import OpenFile
 
 logger = logging.getLogger("walrusmq.segments")
 

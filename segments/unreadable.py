@@ -9,10 +9,12 @@ log is repaired instead.
 from __future__ import annotations
 
 import logging
+from asyncio import Future
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, KafkaError
+from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.compression import decompress
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
 from walrusmq.protocol.records.record_bytes import Pause, WronglyNumbered, walk
@@ -21,11 +23,6 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.reading import UnreadableRanges
-
-if TYPE_CHECKING:
-    from asyncio import Future
-
-    from walrusmq.protocol.frames import FileRegion
 
 logger = logging.getLogger("walrusmq.segments")
 

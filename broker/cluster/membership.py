@@ -16,19 +16,17 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import JoinRefused
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NoCommonVersion, SecretNeeded, TransportError, WrongSecret
+from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.runtime.address import Address, HostPort
-
-if TYPE_CHECKING:
-    from walrusmq.consensus.transport.transport import Transport
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Set
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
-from walrusmq.broker.metadata.image import NodeInUse, NodeNotRegistered
+from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.configuration import Configuration, RemoveMember
@@ -29,9 +29,6 @@ from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedReques
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
 from walrusmq.runtime.tasks import Tasks
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 logger = logging.getLogger("walrusmq.cluster")
 

@@ -6,9 +6,12 @@ import asyncio
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from walrusmq.broker.gateway.lanes import Lanes
 from walrusmq.broker.gateway.link import NoResponse, PendingResponse, format_of, header
+from walrusmq.broker.gateway.response_memory import Account
+from walrusmq.broker.gateway.upstreams import Links
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHORT_ELEMENTS
@@ -16,11 +19,6 @@ from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.settings.node_settings import MAX_PORT
 from walrusmq.protocol.errors import LongMessage, TooManyElements
 from walrusmq.runtime.address import HostPort, is_loopback
-
-if TYPE_CHECKING:
-    from walrusmq.broker.gateway.lanes import Lanes
-    from walrusmq.broker.gateway.response_memory import Account
-    from walrusmq.broker.gateway.upstreams import Links
 
 #: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
 LARGE_RESPONSES_SHARE = 0.25

@@ -17,12 +17,15 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from walrusmq.broker.gateway.link import Link, NoResponse, format_of, header
 from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S, Links
+from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
 from walrusmq.broker.handlers.produce import FIRST_VERSION_WITH_IDS, last_of_each
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, PRODUCE_KEY
+from walrusmq.broker.server.request_memory import RequestMemory
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.produce import (
     LeaderIdAndEpoch,
@@ -36,11 +39,6 @@ from walrusmq.protocol.messages.produce import (
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.log.producers import REFUSAL_MS, is_behind
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Context, Services
-    from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
-    from walrusmq.broker.server.request_memory import RequestMemory
 
 #: A longer request is forwarded in pieces of this many batches, so that no piece holds the event loop.
 MAX_BATCHES_PER_REQUEST = 64

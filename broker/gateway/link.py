@@ -9,10 +9,12 @@ from collections.abc import Callable
 from functools import cache, lru_cache, partial
 from mmap import MAP_PRIVATE, mmap
 from struct import Struct
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import walrusmq
+from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
@@ -32,10 +34,6 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import send_unpaced
-
-if TYPE_CHECKING:
-    from walrusmq.broker.gateway.response_memory import Account
-    from walrusmq.broker.handlers.context import Services
 
 logger = logging.getLogger("walrusmq.gateway")
 

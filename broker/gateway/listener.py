@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER
 from walrusmq.broker.gateway import by_name, by_partition
@@ -16,19 +16,17 @@ from walrusmq.broker.gateway.produce import ProduceRelay, produce, produce_in_tu
 from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
 from walrusmq.broker.gateway.upstreams import Links, Upstreams
 from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.handling import Function, Route
 from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.metrics import catalogue
+from walrusmq.metrics.counters import Metrics, Reading
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.tasks import SharedWork, end_task
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.server.connection import Connection
-    from walrusmq.metrics.counters import Metrics, Reading
-    from walrusmq.runtime.address import HostPort
 
 #: The APIs that only certain nodes can answer. The gateway's own node answers all others.
 FORWARDED: dict[str, Function] = {

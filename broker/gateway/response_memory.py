@@ -8,12 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
-
-if TYPE_CHECKING:
-    from walrusmq.broker.server.connection import Connection
 
 #: While links wait, this is how often we look for responses that clients have read.
 CHECK_S = 0.005

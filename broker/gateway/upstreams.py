@@ -7,18 +7,15 @@ pending requests gets probed. If it stays silent, or the cluster declares it dea
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
 from walrusmq.broker.gateway.link import Link, Upstream
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.sockets import is_wildcard
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.metadata.image import TopicKey
-    from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.segment import OpenSegment
 
 #: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on others.
 CHECK_S = 0.25

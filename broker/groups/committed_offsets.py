@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.groups.group import TOO_LARGE, Group
 from walrusmq.broker.groups.members import (
@@ -28,18 +28,16 @@ from walrusmq.broker.groups.offsets import (
     offset_record,
     offset_removal,
 )
+from walrusmq.broker.groups.offsets_log import OffsetsLog
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import GroupMaxSizeReached, InvalidCommitOffsetSize, KafkaError, NotCoordinator
 from walrusmq.protocol.messages.group_records import OffsetCommitKey, OffsetCommitValue
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.commit import Acknowledged, settles
-
-if TYPE_CHECKING:
-    from walrusmq.broker.groups.offsets_log import OffsetsLog
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")
 

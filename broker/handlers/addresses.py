@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.cluster.registration import NETWORK_ADDRESS
 from walrusmq.broker.handlers.context import Context, NodeAddress
+from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.runtime.address import HostPort, is_loopback
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 
 NO_CONTROLLER = -1
 

@@ -6,9 +6,9 @@ Sealed segments stay where they are, so a move is quick. It is complete when the
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.placement import checked_nodes
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import (
@@ -27,9 +27,6 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
 )
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE
 from walrusmq.runtime.time_slicer import batches
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
 
 ROLLOVERS_AT_ONCE = 20
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.commands import CreatePartitions, NewPartition
+from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.placement import checked_nodes, places_of_more_partitions
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, is_internal
@@ -26,9 +26,6 @@ from walrusmq.protocol.messages.create_partitions import (
     CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 
 
 @handles(CreatePartitionsRequest)

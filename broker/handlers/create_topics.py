@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -19,9 +18,6 @@ from walrusmq.protocol.messages.create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
 
 
 @handles(CreateTopicsRequest)

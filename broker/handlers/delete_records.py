@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import is_internal
@@ -20,10 +20,7 @@ from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsTopicResult,
 )
 from walrusmq.segments.commit import settles
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Partition
 
 #: Stands for the high watermark: delete everything that consumers can see.
 ALL = -1

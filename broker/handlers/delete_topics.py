@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.commands import DeleteTopic
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import (
@@ -25,9 +25,6 @@ from walrusmq.protocol.messages.delete_topics import (
     DeleteTopicState,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 FIRST_VERSION_WITH_IDS = 6
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.response_sizes import ResponseSize
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import no_configs_of
@@ -20,9 +19,6 @@ from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Context, Services
 
 
 @handles(DescribeConfigsRequest)

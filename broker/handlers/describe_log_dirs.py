@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.partitions.partition_sizes import held_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
@@ -17,9 +16,6 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
 
 logger = logging.getLogger("walrusmq.log_dirs")
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.authorized_operations import TOPIC_OPERATIONS
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.partition_placement import Placements
+from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.metadata.topics import is_internal, missing_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
@@ -19,9 +19,6 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponseTopic,
     SegmentDetails,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 
 #: The limit on partitions per page, whatever a client asks for: Kafka's default of max.request.partition.size.limit.
 MAX_PAGE_PARTITIONS = 2000

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.broker.handlers.addresses import addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
@@ -33,13 +33,10 @@ from walrusmq.protocol.messages.fetch import (
     NodeEndpoint,
     PartitionData,
 )
-from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.runtime.time_slicer import Steps, run_to_end
 from walrusmq.runtime.waits import Deferred
+from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.partition import Partition
-
-if TYPE_CHECKING:
-    from walrusmq.runtime.time_slicer import Steps
-    from walrusmq.segments.log.open_log import OpenLog
 
 #: The first version that names topics by id (KIP-516).
 FIRST_VERSION_WITH_IDS = 13

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import AllocateProducerIds
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.server.handling import handles
@@ -17,9 +17,6 @@ from walrusmq.protocol.errors import (
     UnsupportedVersion,
 )
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
 
 #: Kafka's default of transaction.max.timeout.ms.
 MAX_TRANSACTION_TIMEOUT_MS = 900_000

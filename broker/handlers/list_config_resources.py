@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import KINDS_ELSEWHERE
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.list_config_resources import (
@@ -15,9 +15,6 @@ from walrusmq.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 FIRST_VERSION_WITH_TYPES = 1
 

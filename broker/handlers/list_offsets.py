@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, UnsupportedVersion
 from walrusmq.protocol.messages.list_offsets import (
@@ -15,10 +16,7 @@ from walrusmq.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import PartitionImage
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Partition
 
 LATEST = -1
 EARLIEST = -2

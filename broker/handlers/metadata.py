@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from walrusmq.broker.handlers.addresses import controller_for_clients, node_addresses
 from walrusmq.broker.handlers.authorized_operations import CLUSTER_OPERATIONS, NOT_ASKED_FOR, TOPIC_OPERATIONS
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.partition_placement import Placements
+from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import (
@@ -32,10 +34,6 @@ from walrusmq.protocol.messages.metadata import (
     MetadataResponseTopic,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.commands import CreateTopic
-    from walrusmq.broker.metadata.image import TopicImage
 
 #: Requests have ids from version 10 on, but Kafka accepts them only from version 12 (KIP-516).
 FIRST_VERSION_WITH_IDS = 10

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, IllegalGeneration, KafkaError
 from walrusmq.protocol.messages.offset_commit import (
@@ -21,10 +22,6 @@ from walrusmq.protocol.messages.offset_commit import (
 )
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.commit import settles
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.metadata.image import TopicImage
 
 #: Before this version, a member of an unknown group gets ILLEGAL_GENERATION.
 FIRST_VERSION_THAT_MISSES_GROUPS = 9

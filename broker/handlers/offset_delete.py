@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE, GroupState
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, KafkaError, NonEmptyGroup
 from walrusmq.protocol.messages.offset_delete import (
@@ -14,9 +12,6 @@ from walrusmq.protocol.messages.offset_delete import (
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
 
 
 @handles(OffsetDeleteRequest)

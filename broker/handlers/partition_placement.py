@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from walrusmq.broker.handlers.context import NodeAddress
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.protocol.errors import ErrorCode
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import NodeAddress
-    from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 
 NO_LEADER = -1
 NO_EPOCH = -1

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath, longest_wait_s
+from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,
@@ -44,14 +45,11 @@ from walrusmq.protocol.messages.produce import (
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import TransactionsNotSupported, codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
+from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.append_queue import QueuedBatch
+from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import RecordsRefused
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import TopicKey
-    from walrusmq.runtime.time_slicer import Steps
-    from walrusmq.segments.partition import Appended, Partition
 
 #: From this version on topics have ids and no names (KIP-516).
 FIRST_VERSION_WITH_IDS = 13

@@ -8,16 +8,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_compacted, is_draining
 from walrusmq.broker.metadata.topics import is_internal
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import Steps
+from walrusmq.broker.settings import Settings
+from walrusmq.runtime.time_slicer import Steps
 
 MOVES_AT_ONCE = 100
 """How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""

@@ -9,18 +9,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import ALL_NODES, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST, missing_topic, validate_topic_name
 from walrusmq.broker.settings.config_rows import is_this_node, node_synonyms
 from walrusmq.broker.settings.node_settings import Settings, find_setting
 from walrusmq.broker.settings.topic_configs import check_together, find_topic_config, inherited_text, validate
 from walrusmq.broker.settings.value_types import ConfigType, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig, InvalidRequest, PolicyViolation
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 #: Kafka's other config resources: loggers, client metrics subscriptions (KIP-714), groups.
 KINDS_ELSEWHERE = {8: "loggers", 16: "client metrics subscriptions", 32: "groups"}

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
 from walrusmq.broker.settings.value_types import Boolean
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 from walrusmq.segments.segment import SealedSegment
-
-if TYPE_CHECKING:
-    from walrusmq.broker.settings import Settings
 
 #: A partition lives on one node.
 MAX_REPLICAS = 1

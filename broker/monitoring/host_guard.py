@@ -8,12 +8,9 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
 
 FOR_PROGRAMS = ("/metrics", "/metrics/kafka", "/healthz", "/readyz")
 """Scrapers and probes may ask for these paths under any name, such as that of a Kubernetes service."""

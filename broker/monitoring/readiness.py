@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from walrusmq.broker.cluster.errors import RemovedFromCluster
-
-if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.leases import Leases
-    from walrusmq.runtime.lifecycle import Lifecycle
-    from walrusmq.segments.store import SegmentStore
+from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.leases import Leases
+from walrusmq.runtime.lifecycle import Lifecycle
+from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
 MAX_REASONS = 20

@@ -5,24 +5,20 @@ There may be tens of thousands of series. So the text is written here, in turns,
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from walrusmq.broker.cluster.registration import advertised_addresses
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
+from walrusmq.broker.overview.lag import Lag
 from walrusmq.broker.overview.segment_map import records_from
+from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import inherited_text
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
+from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
 from walrusmq.runtime.address import Address
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity
-    from walrusmq.broker.overview.lag import Lag
-    from walrusmq.broker.settings import Settings
-    from walrusmq.protocol.messages.internal.describe_activity import GroupActivity
-    from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 NUMERIC_CONFIGS = ("retention.ms", "retention.bytes", "segment.bytes")

@@ -6,18 +6,16 @@ import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from threading import Thread
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.segment_map import gaps_of
+from walrusmq.broker.server.http import HttpRequest
 from walrusmq.client.consumer import Consumer
 from walrusmq.client.gaps import Gaps, start_of_last
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.records import Record
 from walrusmq.runtime.address import is_loopback
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.server.http import HttpRequest
-    from walrusmq.client.records import Record
 
 T = TypeVar("T")
 

@@ -8,9 +8,10 @@ import json
 import logging
 from collections.abc import AsyncGenerator, Callable
 from time import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.broker.cluster.registration import advertised_addresses
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
     CreatePartitions,
@@ -22,20 +23,17 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetConfigs,
 )
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_draining
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
+from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.problems import problems, warnings
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, chain_json, topic_json
+from walrusmq.broker.settings import Settings
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task
-
-if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity
-    from walrusmq.broker.overview.lag import Lag, LagWatch
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.overview")
 

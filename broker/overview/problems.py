@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import BEHIND_S, Lag
 from walrusmq.consensus.raft.types import NOBODY
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 LITTLE_FREE_BYTES = 1 << 30
 """A disk with less free space gets a warning."""

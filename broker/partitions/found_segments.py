@@ -11,8 +11,8 @@ import logging
 import random
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     EXPLICIT_EPOCHS_LEVEL,
     AllocateProducerIds,
@@ -21,25 +21,20 @@ from walrusmq.broker.metadata.commands import (
     RolloverReason,
 )
 from walrusmq.broker.metadata.floors import EPOCH_MS, floors_beyond, offset_beyond
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_compacted
-from walrusmq.broker.partitions.rollovers import RETRY_S, rollover_command
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.segment import place_of
-
-if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.segments.folder_use import Restored
-    from walrusmq.segments.segment import SealedSegment
-    from walrusmq.segments.store import SegmentStore
-    from walrusmq.segments.unrecorded import FoundSegments
+from walrusmq.segments.folder_use import Restored
+from walrusmq.segments.segment import SealedSegment, place_of
+from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -5,20 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import SetFeatureLevel
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.retention import Retention
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.partitions.retention import Retention
-    from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.clock import Clock
 
 logger = logging.getLogger("walrusmq.monitor")
 

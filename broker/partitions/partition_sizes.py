@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 class Held(NamedTuple):

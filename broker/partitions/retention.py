@@ -7,22 +7,19 @@ files, and ``segments/store.py`` those on other nodes.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import MoveLogStart
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.remote_reads import HolderUnreachable
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
+from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import SealedSegment, place_of
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.metrics import Metrics
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.retention")
 

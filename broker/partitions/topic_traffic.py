@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Partition
 
 MAX_TOPICS = 250
 """How many topics get their own series. A scrape writes them in one turn of the event loop."""

@@ -10,28 +10,26 @@ import asyncio
 import logging
 from collections.abc import Callable
 from struct import Struct
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 
-from walrusmq.broker.server.handling import PRODUCE_KEY
+from walrusmq.broker.server.handling import PRODUCE_KEY, FastPath, RequestContext
 from walrusmq.broker.server.refusals import describe_first_bytes
 from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
     LARGEST_POOLED_BYTES,
     MAX_OTHER_REQUEST_BYTES,
     Buffer,
+    ConnectionLimits,
+    RequestMemory,
     enlarged,
 )
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
+from walrusmq.metrics.counters import Metrics
 from walrusmq.runtime.address import address_text, is_loopback
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import has_hung_up, is_on_this_machine, send_unpaced, set_low_water
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, sender_id
-
-if TYPE_CHECKING:
-    from walrusmq.broker.server.handling import FastPath, RequestContext
-    from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
-    from walrusmq.metrics.counters import Metrics
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.log_budget import LogBudget
 
 logger = logging.getLogger("walrusmq.connection")
 

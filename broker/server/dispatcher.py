@@ -11,8 +11,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from struct import Struct
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.handling import (
     API_VERSIONS_KEY,
     CLOSE_CONNECTION,
@@ -26,18 +27,15 @@ from walrusmq.broker.server.handling import (
     errors_counted,
 )
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES, HeldElements, ShareUsedUp
+from walrusmq.broker.server.response_writer import Slot
+from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
-
-if TYPE_CHECKING:
-    from walrusmq.broker.server.connection import Connection
-    from walrusmq.broker.server.response_writer import Slot
-    from walrusmq.metrics.counters import Metrics
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.dispatcher")
 

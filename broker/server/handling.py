@@ -6,17 +6,15 @@ import importlib
 from collections.abc import Callable
 from functools import cache
 from struct import Struct
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
+from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.frames import request_header_version, response_header_version
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.primitives import Array
 from walrusmq.protocol.schema import Schema, is_declared, schema_of
-
-if TYPE_CHECKING:
-    from walrusmq.metrics.counters import Metrics
-    from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.time_slicer import Steps
 
 Function = Callable[[Any, Any], Any]
 """Takes a request and its context."""

@@ -9,18 +9,15 @@ import socket
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.server.connection import Connection, Dispatching
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
+from walrusmq.metrics.counters import Metrics
+from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import bound_socket, close_soon, has_closed
 from walrusmq.runtime.tasks import end_task
 from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
-
-if TYPE_CHECKING:
-    from walrusmq.metrics.counters import Metrics
-    from walrusmq.runtime.clock import Clock
 
 logger = logging.getLogger("walrusmq.listener")
 

@@ -42,8 +42,8 @@ async def test_a_refresh_shows_a_deleted_and_a_recreated_topic(bootstrap: str, t
         await admin.create_topic(topic, partitions=1)
         await cluster.refresh([topic])
         new = await cluster.topic(topic)
-        assert (len(new.leaders), cluster.metadata.name(new.topic_id)) == (1, topic)
-        assert cluster.metadata.name(old.topic_id) is None
+        assert (len(new.leaders), new.name) == (1, topic)
+        assert cluster.metadata.topics[topic].topic_id == new.topic_id != old.topic_id
         await admin.delete_topic(topic)
         while not await cluster.refresh([topic]):  # Kafka's brokers learn of it a moment later
             pass

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 import click
 
@@ -18,9 +17,7 @@ from walrusmq.cli.record_dumps import Sent
 from walrusmq.cli.record_lines import json_line
 from walrusmq.cli.record_output import Printer, usual_line
 from walrusmq.cli.topics import existing
-
-if TYPE_CHECKING:
-    from walrusmq.client import TopicPartition
+from walrusmq.client import TopicPartition
 
 CURSOR = "walrusmq-get"
 """The consumer group whose offsets are the cursor."""

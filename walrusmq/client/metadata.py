@@ -76,7 +76,6 @@ class Metadata:
         self.controller_id = NOBODY
         self.nodes: dict[int, Node] = {}
         self.topics: dict[str, Topic] = {}
-        self._names: dict[bytes, str] = {}
 
     def take(self, response: MetadataResponse) -> None:
         """Apply a response. Topics that it reports an error for are forgotten."""
@@ -97,8 +96,6 @@ class Metadata:
                 self._keep_newer(known, topic)
             self.forget(each.name)
             self.topics[each.name] = topic
-            if each.topic_id != NO_TOPIC_ID:
-                self._names[each.topic_id] = each.name
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
         """Keep a known leader if its epoch is newer, because a response may be older than a hint."""
@@ -108,13 +105,7 @@ class Metadata:
 
     def forget(self, name: str) -> None:
         """Forget a topic that may have been deleted."""
-        topic = self.topics.pop(name, None)
-        if topic is not None:
-            self._names.pop(topic.topic_id, None)
-
-    def name(self, topic_id: bytes) -> str | None:
-        """The name of the topic with this id, if it is known."""
-        return self._names.get(topic_id)
+        self.topics.pop(name, None)
 
     def leader(self, topic: str, partition: int) -> int | None:
         """A partition's leader, if known."""

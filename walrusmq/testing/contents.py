@@ -8,18 +8,15 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, TypeVar, overload
 
+from walrusmq.client import RecordMetadata
 from walrusmq.client.gaps import Gaps, count_between
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.records import Record
+from walrusmq.client.records import HeadersLike, Record
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.broker_thread import Forked
 from walrusmq.testing.clock import real_now_ms
-
-if TYPE_CHECKING:
-    from walrusmq.client import RecordMetadata
-    from walrusmq.client.records import HeadersLike
 
 __tracebackhide__ = True
 

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from typing import TYPE_CHECKING
 
-from walrusmq.runtime.files import OsFiles
-
-if TYPE_CHECKING:
-    from walrusmq.runtime.files import Buffer
+from walrusmq.runtime.files import Buffer, OsFiles
 
 
 class TemporaryDisk(OsFiles):

@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import difflib
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Literal, get_args
+from typing import Any, Literal, get_args
 
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, Route
 from walrusmq.broker.server.response_writer import release
 from walrusmq.protocol.errors import ErrorCode
@@ -16,9 +17,6 @@ from walrusmq.protocol.messages.fetch import FetchResponse
 from walrusmq.runtime.waits import Deferred
 from walrusmq.testing.contents import OWN_CLIENT_ID
 from walrusmq.testing.refusals import refuse
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Context
 
 __tracebackhide__ = True
 

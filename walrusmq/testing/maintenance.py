@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.partitions.cleaner import Cleaner
+from walrusmq.broker.partitions.retention import Retention
 from walrusmq.protocol.errors import UnknownTopicOrPartition
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.partitions.cleaner import Cleaner
-    from walrusmq.broker.partitions.retention import Retention
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Partition
 
 __tracebackhide__ = True
 

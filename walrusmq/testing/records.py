@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator
 
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.segment_map import gaps_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.segments.partition import Partition
 from walrusmq.testing.contents import Span
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.segments.partition import Partition
 
 __tracebackhide__ = True
 

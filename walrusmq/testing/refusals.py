@@ -6,10 +6,12 @@ The request isn't carried out.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, EncodedResponse
 from walrusmq.protocol.codec import codec
+from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import Api
 from walrusmq.protocol.messages.delete_topics import DeletableTopicResult, DeleteTopicsResponse
 from walrusmq.protocol.messages.find_coordinator import Coordinator, FindCoordinatorResponse
@@ -22,10 +24,6 @@ from walrusmq.protocol.messages.offset_fetch import (
 )
 from walrusmq.protocol.primitives import Array
 from walrusmq.protocol.schema import is_declared, schema_of
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Context
-    from walrusmq.protocol.errors import ErrorCode
 
 SAME = {"partition_index": "partition"}
 """Response fields that have a different name in some requests."""

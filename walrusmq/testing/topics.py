@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner, is_internal
@@ -13,11 +14,6 @@ from walrusmq.broker.settings.topic_configs import plain_config
 from walrusmq.client.errors import BrokerError
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from walrusmq.broker.handlers.context import Services
 
 __tracebackhide__ = True
 
