@@ -4,7 +4,6 @@
   ``errors``. ``lost_majority`` lets a surviving node continue alone.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``), who may join (``admission``),
   and who votes (``voters``).
-- Talking to other nodes: ``peer_calls`` calls them, ``peer_handlers`` answers their calls, and ``multi_node`` sets up
-  both, and ``relays``. ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until all have applied
-  a change.
+- Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.
+  ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until all have applied a change.
 """

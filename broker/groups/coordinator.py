@@ -7,7 +7,7 @@ import contextlib
 import logging
 import uuid
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from walrusmq.broker.groups.committed_offsets import CommittedOffsets
 from walrusmq.broker.groups.group import Group
@@ -16,7 +16,11 @@ from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, GroupState
 from walrusmq.broker.groups.offsets import group_record
 from walrusmq.broker.groups.offsets_log import OffsetsLog
 from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, RolloverSegment
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -28,18 +32,11 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, OffsetCommitKey, OffsetCommitValue
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
+from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.waits import Alarms, Deferred
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.runtime.waits import Deadlines
-    from walrusmq.segments.partition import Partition
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
+from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.groups")
 

@@ -6,12 +6,16 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Sequence
-from typing import TYPE_CHECKING
 
 from walrusmq.broker.groups.offsets import OffsetRecord, UnknownRecord, decode_record, encode_record, partition_for
 from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TopicPlanner
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -24,19 +28,11 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from walrusmq.protocol.records.batch import decode_batches, encode_batch
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.waits import Deadlines
 from walrusmq.segments.commit import Acknowledged
-from walrusmq.segments.partition import Appended
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.image_parts import TopicImage
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.runtime.waits import Deadlines
-    from walrusmq.segments.partition import Partition
+from walrusmq.segments.partition import Appended, Partition
 
 logger = logging.getLogger("walrusmq.groups")
 

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from walrusmq.broker.overview.cluster_activity import RecordPlace
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.overview.cluster_activity import ClusterActivity, RecordPlace
 from walrusmq.broker.overview.segment_map import records_from
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 logger = logging.getLogger("walrusmq.groups")
 

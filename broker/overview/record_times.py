@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.internal.describe_record_times import (
@@ -14,16 +15,11 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesResponse,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.files import Files
 from walrusmq.segments.local_segments import LocalSegment
-
-if TYPE_CHECKING:
-    from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.metadata.image_parts import PartitionImage
-    from walrusmq.runtime.files import Files
-    from walrusmq.segments.partition import Partition
-    from walrusmq.segments.segment import SealedSegment
-    from walrusmq.segments.store import SegmentStore
-
+from walrusmq.segments.partition import Partition
+from walrusmq.segments.segment import SealedSegment
+from walrusmq.segments.store import SegmentStore
 
 MAX_HELD_READS = 64
 """Reads per request from segments of partitions that other nodes lead. Each takes a thread, and may open a file."""

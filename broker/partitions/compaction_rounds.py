@@ -9,12 +9,16 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from walrusmq.broker.metadata.commands import CompactSegment
 from walrusmq.broker.metadata.image import StaleCompaction
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import UnknownTopicId
 from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.files import Files
 from walrusmq.segments.compacted_files import (
     CompactedFiles,
     first_timestamp,
@@ -24,17 +28,10 @@ from walrusmq.segments.compacted_files import (
 from walrusmq.segments.compaction import DEFAULT_MAX_KEYS, CleaningPlan, CompactionRules, NewestOffsets, plan_cleaning
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
-from walrusmq.segments.log_config import FOREVER
+from walrusmq.segments.log_config import FOREVER, Compaction
+from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import SealedSegment
-
-if TYPE_CHECKING:
-    from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.metrics import Metrics
-    from walrusmq.runtime.clock import Clock
-    from walrusmq.runtime.files import Files
-    from walrusmq.segments.log_config import Compaction
-    from walrusmq.segments.partition import Partition
-    from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.cleaner")
 

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.hand_overs import PASS_ON_S
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
-
-if TYPE_CHECKING:
-    from walrusmq.broker.partitions.colocation import Colocation
-    from walrusmq.broker.partitions.led_partitions import LedPartitions
-    from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.segments.partition import Partition
-    from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.partition import Partition
+from walrusmq.segments.store import SegmentStore
 
 IN_USE_MS = 10_000
 """A partition that has been idle this long stays. Its next producer waits until the node is back."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     ALL_NODES,
     CompactSegment,
@@ -17,8 +18,14 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetConfigs,
 )
+from walrusmq.broker.metadata.image import ClusterImage, TopicKey
+from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.partitions.earlier_batches import EarlierBatches
+from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
+from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
+from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
@@ -28,22 +35,13 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.append_queue import AppendQueue, Done
 from walrusmq.segments.local_segments import LocalSegment
-
-if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.image import ClusterImage, TopicKey
-    from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
-    from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-    from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
-    from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.settings import Settings
-    from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.segments.append_queue import AppendQueue, Done
-    from walrusmq.segments.log_config import LogConfig
-    from walrusmq.segments.partition import Partition
-    from walrusmq.segments.segment import OpenSegment, SealedSegment
-    from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.partition import Partition
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -10,12 +10,10 @@ import asyncio
 import os
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
+from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.frames import FileRegion
-
-if TYPE_CHECKING:
-    from walrusmq.metrics.counters import Metrics
 
 #: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
 MAX_SENT_PER_TURN_BYTES = 1 << 22

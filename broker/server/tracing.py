@@ -12,16 +12,13 @@ import random
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
+from walrusmq.broker.server.connection import Connection
+from walrusmq.broker.server.dispatcher import Dispatcher
+from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.log_budget import LogBudget
-
-if TYPE_CHECKING:
-    from walrusmq.broker.server.connection import Connection
-    from walrusmq.broker.server.dispatcher import Dispatcher
-    from walrusmq.broker.server.listener import Listener
 
 logger = logging.getLogger("walrusmq.slow_requests")
 

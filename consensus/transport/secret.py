@@ -10,7 +10,6 @@ import hmac
 from enum import Enum
 
 NONCE_BYTES = 32
-PROOF_BYTES = 32
 
 
 class Role(Enum):

@@ -18,8 +18,8 @@ log = logging.getLogger("walrusmq.client")
 class BackgroundJobs:
     """Runs jobs concurrently, so that an unreachable node doesn't block the others.
 
-    ``then`` is called after each job, and reruns it if necessary. A ClientError goes to ``note``. Any other error is a
-    bug in the client, and goes to ``fail``.
+    ``then`` is called after each job, and reruns it if necessary. ``on_problem`` is called after a ClientError. Any
+    other error is a bug in the client, and goes to ``fail``.
     """
 
     def __init__(
@@ -27,14 +27,14 @@ class BackgroundJobs:
         whose: str,
         then: Callable[[], None],
         fail: Callable[[BaseException], None],
-        note: Callable[[ClientError], None] | None = None,
+        on_problem: Callable[[], None] = lambda: None,
     ) -> None:
         self.problems: dict[int, ClientError] = {}
         """Each job's last error, kept until the job succeeds. The most recent comes last."""
         self._whose = whose
         self._then = then
         self._fail = fail
-        self._note = note
+        self._on_problem = on_problem
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
     def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
@@ -53,8 +53,7 @@ class BackgroundJobs:
                 log.warning("the %s has to wait: %s", self._whose, error)
             self.problems.pop(job, None)
             self.problems[job] = error
-            if self._note is not None:
-                self._note(error)
+            self._on_problem()
             await asyncio.sleep(PAUSE_S)
         except Exception as error:
             log.exception("the %s has failed", self._whose)

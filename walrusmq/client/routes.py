@@ -49,7 +49,7 @@ class Routes:
         changed: Callable[[], None],
         fail: Callable[[BaseException], None],
     ) -> None:
-        self.jobs = BackgroundJobs("producer", changed, fail, lambda _: changed())
+        self.jobs = BackgroundJobs("producer", changed, fail, changed)
         self.request_limits: dict[str, int] = {}
         """The largest request that a node takes, by address. Only nodes that have hung up are asked for it."""
         self._accumulator = accumulator

@@ -33,7 +33,7 @@ from walrusmq.consensus.transport.errors import (
 )
 from walrusmq.consensus.transport.framing import read_response, request_frame, response_frame
 from walrusmq.consensus.transport.hello import AcceptorHello, HelloIdentity, Peer
-from walrusmq.consensus.transport.secret import PROOF_BYTES, Role, Secret
+from walrusmq.consensus.transport.secret import Role, Secret
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.messages.internal import HELLO_KEY, HELLO_PROOF_KEY, Purpose
@@ -203,6 +203,7 @@ def test_a_hello_and_proof_cannot_be_replayed_on_another_connection() -> None:
     assert replayed_to.admitted == []
 
 
+PROOF_BYTES = 32
 CHANGES = {
     "purpose": {"purpose": int(Purpose.BULK)},
     "node id": {"node_id": 3},
