@@ -235,7 +235,7 @@ async def test_a_withdrawn_batch_and_its_successors_are_not_written(tmp_path: Pa
     data = memoryview(batch("timed out", producer=Producer(7, 0, 0)))
     waiting = store.appends.append(partition, data, outcomes.put_nowait)
     behind = send(store, partition, "behind", producer=Producer(7, 0, 1))
-    assert isinstance(waiting, append_queue.Waiting)
+    assert isinstance(waiting, append_queue.QueuedBatch)
     waiting.withdraw()
     await roll(partition, image)
     store.appends.resume(partition)
@@ -252,7 +252,7 @@ async def test_waiting_batches_are_handed_over_in_order(tmp_path: Path, gate: th
     partition.stop()
     sent = [send(store, partition, str(number)) for number in range(3)]
     timed_out = store.appends.append(partition, memoryview(batch("late")), lambda _: None)
-    assert isinstance(timed_out, append_queue.Waiting)
+    assert isinstance(timed_out, append_queue.QueuedBatch)
     timed_out.withdraw()
     partition.config = GZIP
     sent.append(send(store, partition, "being unpacked"))
