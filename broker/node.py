@@ -26,7 +26,7 @@ from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
 )
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
-from walrusmq.broker.partitions.manager import PartitionManager
+from walrusmq.broker.partitions.assembly import PartitionManager
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.server.listener import Listener

@@ -1,4 +1,4 @@
-"""What this node does with its partitions. ``manager`` builds it all. ``led_partitions`` opens those that it leads.
+"""What this node does with its partitions. ``assembly`` builds it all. ``led_partitions`` opens those that it leads.
 
 - ``leases`` says whether they may append. At startup, ``found_segments`` deals with a restored folder.
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
