@@ -78,6 +78,9 @@ class LogConfig:
     """Whether the next segment opens on the next node (`walrus.rotation`)."""
     is_reserved: bool = False
     """Whether only the node itself appends, and producers are refused."""
+    min_insync_replicas: int | None = None
+    """None if it is unset, and so depends on the number of copies."""
+    allows_unclean_election: bool = False
 
     @property
     def needs_keys(self) -> bool:

@@ -35,6 +35,8 @@ class SealedSegment:
     members: tuple[int, ...]
     generation: int = 0
     """0 for the log as it was sealed. Each compaction increases it, and writes a new file."""
+    version: int = 0
+    """Each change of its holders or its generation increases it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,14 @@ class OpenSegment:
     leader_epoch: int
     first_offset: int
     members: tuple[int, ...]
+    """The nodes that write it, for all its life. The leader comes first."""
+    is_synced: bool = False
+    """Whether the members of a shared segment sync before they acknowledge."""
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether it has several members."""
+        return len(self.members) > 1
 
 
 def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:

@@ -200,6 +200,10 @@ class SegmentStore:
         folder, shared = self._own_folder(topic, topic_id, index), self.shared
         return FoundSegments(self.files, shared.handles, folder, shared.clock.now_ms(), self.holds)
 
+    def folder_of(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
+        """Where a partition's files are, or would be."""
+        return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
+
     def _own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
         name = folder_name(topic_id, index)

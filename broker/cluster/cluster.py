@@ -113,6 +113,10 @@ class Cluster:
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
+    async def report_loss(self) -> None:
+        """Register again, as a node that may have lost records. This ends its part in all open, shared segments."""
+        await self.registration.report_loss()
+
     async def leave(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""
         await self.registration.end(timeout_s)

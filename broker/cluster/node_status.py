@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import walrusmq
 from walrusmq.broker.cluster.peer_handlers import SendRequest
-from walrusmq.broker.metadata.placement import is_draining
+from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.configuration import Member
 from walrusmq.consensus.raft.types import NOBODY

@@ -14,6 +14,7 @@ from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     CommandListener,
     EndSession,
+    Loss,
     NamedValue,
     RegisterNode,
     ResourceType,
@@ -21,7 +22,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
-from walrusmq.broker.metadata.placement import DRAINING
+from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
@@ -35,6 +36,7 @@ CLIENT_LISTENER = "CLIENT"
 """The one client listener's name. Clients never see it; nodes match each other's addresses by it."""
 NETWORK_ADDRESS = "NETWORK"
 """The listener name under which a node registers its network address, if it advertises a different one."""
+LOSS_POLL_S = 0.02
 REGISTER_RETRY_S = 0.2
 """The delay before a failed registration is retried."""
 
@@ -47,6 +49,8 @@ class Registration:
         self.session = NodeSession(parts.settings.lease_ms / 1000)
         self.listen_address: HostPort = ("", 0)
         """Where this node serves clients."""
+        self.loss = Loss.NONE
+        """What the next registration reports."""
         self._me = parts.me
         self._settings = parts.settings
         self._clock = parts.clock
@@ -66,9 +70,9 @@ class Registration:
         reported = ""
         while True:
             try:
-                addresses, asked_s = self._addresses(), self._clock.monotonic()
+                addresses, asked_s, loss = self._addresses(), self._clock.monotonic(), self.loss
                 self._me.incarnation = await self._lifecycle.unless_failed(
-                    self._proposer.propose(self._command(addresses))
+                    self._proposer.propose(self._command(addresses, loss))
                 )
             except NodeRemoved:
                 # the others may still need its vote, so wait until a controller expels it
@@ -82,6 +86,8 @@ class Registration:
                 await asyncio.sleep(REGISTER_RETRY_S)
             else:
                 self._known_at = addresses
+                if self.loss == loss:
+                    self.loss = Loss.NONE
                 self.session.registered(self._me.incarnation, asked_s)
                 return
 
@@ -91,6 +97,13 @@ class Registration:
             return
         if self._renewing is None or self._renewing.done():
             self._renewing = asyncio.get_running_loop().create_task(self.register(), name="registering again")
+
+    async def report_loss(self) -> None:
+        """Return once the image knows that this node may have lost records. A node that is stopping waits for ever."""
+        self.loss = max(self.loss, Loss.ANY)
+        while self.loss:
+            self.renew()
+            await asyncio.sleep(LOSS_POLL_S)
 
     def renew_if_moved(self) -> None:
         """Register again if this node's client address has changed."""
@@ -146,12 +159,13 @@ class Registration:
             addresses[NETWORK_ADDRESS] = reached_at
         return addresses
 
-    def _command(self, addresses: dict[str, HostPort]) -> RegisterNode:
+    def _command(self, addresses: dict[str, HostPort], loss: Loss) -> RegisterNode:
         return RegisterNode(
             node_id=self._me.node_id,
             rack=self._settings.broker_rack,
             listeners=[CommandListener(name=name, host=host, port=port) for name, (host, port) in addresses.items()],
             software_version=walrusmq.__version__,
+            loss=loss,
         )
 
 

@@ -1,10 +1,11 @@
 """The cluster's metadata: nodes, topics, segments and configs. Only commands change it, in the same way on every node.
 
-- ``image`` has `ClusterImage`, which applies the ``commands`` through their ``appliers``; ``refusals`` has its errors.
-  Its ``image_state`` is made of ``image_parts`` and ``first_epochs``, and saved as a ``snapshot``.
+- ``image`` has `ClusterImage`, which applies the ``commands`` through their ``appliers`` and ``segment_appliers``.
+  Those share ``command_checks``, and raise ``refusals``. The image's
+  ``image_state`` is made of ``image_parts`` and ``first_epochs``, and saved as a ``snapshot``.
 - ``proposer`` sends a command to the metadata log. The controller checks ``forwarded_commands`` from other nodes.
   ``feature_levels`` raises the level once all nodes support it.
 - These decide which command to propose: ``topics`` and ``topic_ids``, ``config_changes``, ``producer_ids``,
-  ``placement`` (which node leads a new partition or the next segment), ``balance`` (which partitions move), and
-  ``floors`` (where a restored node continues).
+  ``placement`` (which node leads a new partition or the next segment), ``members`` (which nodes write it),
+  ``balance`` (which partitions move), and ``floors`` (where a restored node continues).
 """

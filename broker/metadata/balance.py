@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.metadata.placement import is_compacted, is_draining
+from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.time_slicer import Steps

@@ -15,17 +15,23 @@ from typing import Any, NamedTuple
 
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, UnsupportedVersion
-from walrusmq.protocol.primitives import ZERO_UUID, Array, Int8, Int16, Int32, Int64, String, Uint16, Uuid
+from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int8, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 2
+FEATURE_LEVEL = 3
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 EXPLICIT_EPOCHS_LEVEL = 2
 """From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
 
+COPIES_LEVEL = 3
+"""From this level on, a segment can have several members and several holders."""
+AUTO_COPIES = 0
+"""In place of a number of copies: three, or one on each node of a smaller cluster."""
+MAX_BATCHED = 100
+"""The limit on the commands of one `CommandBatch`. They are applied in one turn of the event loop."""
 DERIVED_EPOCH = -1
 """In place of a leader epoch: the image derives it, as in version 0 of the command."""
 
@@ -74,6 +80,18 @@ class RolloverReason(IntEnum):
     """The leader is leaving the cluster. Its sealed segments move too, so this works for any partition."""
 
 
+class Loss(IntEnum):
+    """What a node may have lost of the records that it had acknowledged. Each kind includes those before it."""
+
+    NONE = 0
+    UNSYNCED = 1
+    """What wasn't synced: the machine may have lost power."""
+    ANY = 2
+    """A disk was replaced, a log is damaged, or a sync has failed."""
+    RESTORED = 3
+    """The folder is a copy. If all others are too, clients may have seen offsets that no node knows."""
+
+
 class ResourceType(IntEnum):
     """What a config belongs to; the numbers are those of Kafka's ConfigResource."""
 
@@ -102,6 +120,14 @@ class NewPartition:
 
 
 @declared_struct
+class Confirmation:
+    """A node that has confirmed something for a command. The command is refused once this incarnation has ended."""
+
+    node_id: int = field(Int32, "0+")
+    incarnation: int = field(Int64, "0+")
+
+
+@declared_struct
 class NamedValue:
     """A config's name and value; null removes it."""
 
@@ -111,13 +137,22 @@ class NamedValue:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class RegisterNode:
-    """A node has started. Its incarnation is the index of this command, and replaces the previous one."""
+    """A node has started. Its incarnation is the index of this command, and replaces the previous one.
+
+    The tagged fields count from `COPIES_LEVEL` on. They aren't a new version, because a node that starts doesn't know
+    the cluster's level yet.
+    """
 
     node_id: int = field(Int32, "0+")
     rack: str | None = field(String, "0+", nullable="0+", default=None)
     listeners: list[CommandListener] = field(Array(CommandListener), "0+")
     software_version: str = field(String, "0+")
     highest_feature_level: int = field(Int16, "0+", default=FEATURE_LEVEL)
+    run_id: bytes = field(Uuid, "0+", tag=0, default=ZERO_UUID)
+    """Random, and new at each start."""
+    previous_run_id: bytes = field(Uuid, "0+", tag=1, default=ZERO_UUID)
+    """The one that is stored with the node's records. If it isn't the image's, they aren't the latest."""
+    loss: int = field(Int8, "0+", tag=2)
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -136,7 +171,7 @@ class UnregisterNode:
     incarnation: int = field(Int64, "0+")
 
 
-@message(api_key=None, kind="data", versions="0-1", flexible="0+")
+@message(api_key=None, kind="data", versions="0-2", flexible="0+")
 class CreateTopic:
     """A topic with its partitions, each with an open segment 1 in the epoch ``leader_epoch``."""
 
@@ -145,6 +180,9 @@ class CreateTopic:
     partitions: list[NewPartition] = field(Array(NewPartition), "0+")
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
     leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
+    copies: int = field(Int16, "2+", default=1, ignorable=True)
+    is_synced: bool = field(Bool, "2+", ignorable=True)
+    """See `OpenSegment.is_synced`."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -154,7 +192,7 @@ class DeleteTopic:
     topic_id: bytes = field(Uuid, "0+")
 
 
-@message(api_key=None, kind="data", versions="0-1", flexible="0+")
+@message(api_key=None, kind="data", versions="0-2", flexible="0+")
 class CreatePartitions:
     """Add partitions to a topic. ``first_partition`` is its current count, so a repeat has no effect."""
 
@@ -163,13 +201,16 @@ class CreatePartitions:
     partitions: list[NewPartition] = field(Array(NewPartition), "0+")
     leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
     first_offset: int = field(Int64, "1+", ignorable=True)
+    copies: int = field(Int16, "2+", default=1, ignorable=True)
+    is_synced: bool = field(Bool, "2+", ignorable=True)
 
 
-@message(api_key=None, kind="data", versions="0-1", flexible="0+")
+@message(api_key=None, kind="data", versions="0-2", flexible="0+")
 class RolloverSegment:
     """Seal the open segment with this metadata, and open the next one.
 
-    It is refused unless segment, leader and incarnation are current, so a repeat has no effect.
+    It is refused unless segment, leader and incarnation are current, so a repeat has no effect. A fenced segment has no
+    current leader: any member may seal it, for the reason LEADER_LOST. ``members`` are the sealed segment's holders.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -188,6 +229,12 @@ class RolloverSegment:
     next_members: list[int] = field(Array(Int32), "0+")
     next_leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
     """Only counts if the leader stays. The epoch never falls."""
+    confirmed_by: list[Confirmation] = field(Array(Confirmation), "2+", ignorable=True)
+    next_assigned: list[int] | None = field(Array(Int32), "2+", nullable="2+", default=None, ignorable=True)
+    """Empty: the assigned nodes stay. Null: the next members replace them, unless they are among them."""
+    next_is_synced: bool = field(Bool, "2+", ignorable=True)
+    next_first_offset: int = field(Int64, "2+", ignorable=True)
+    """Only counts if it is past the end: the offsets in between may have been used for records that are lost."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -272,6 +319,55 @@ class RaiseFloors:
     offset: int = field(Int64, "0+")
 
 
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class SetHolders:
+    """These nodes hold a sealed segment, whose log has this generation and this metadata.
+
+    It is refused unless the segment has this ``version``, which every change increases. So a repeat has no effect.
+    Each holder that is new, or has a new generation, must be in ``confirmed_by``. Without holders, the segment leaves
+    the chain.
+    """
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    version: int = field(Int32, "0+")
+    holders: list[int] = field(Array(Int32), "0+")
+    confirmed_by: list[Confirmation] = field(Array(Confirmation), "0+")
+    generation: int = field(Int32, "0+")
+    size_bytes: int = field(Int64, "0+")
+    max_timestamp: int = field(Int64, "0+", default=-1)
+    max_timestamp_offset: int = field(Int64, "0+", default=-1)
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class AssignPartition:
+    """A partition should have this many copies, on these nodes. Without nodes, the assigned ones stay."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    copies: int = field(Int16, "0+")
+    assigned: list[int] = field(Array(Int32), "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkLeaving:
+    """A node is about to be removed, or no longer is. Other nodes take over its partitions and segments."""
+
+    node_id: int = field(Int32, "0+")
+    is_leaving: bool = field(Bool, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class CommandBatch:
+    """Encoded commands about single partitions, which share an entry of the log. Each is refused or not by itself."""
+
+    commands: list[bytes] = field(Array(Bytes), "0+")
+
+
+BATCHED = (RolloverSegment, SetHolders, AssignPartition)
+"""What a `CommandBatch` may hold."""
+
 Command = (
     RegisterNode
     | UnregisterNode
@@ -287,6 +383,10 @@ Command = (
     | EndSession
     | MoveSegment
     | RaiseFloors
+    | SetHolders
+    | AssignPartition
+    | MarkLeaving
+    | CommandBatch
 )
 
 
@@ -302,10 +402,10 @@ class CommandType(NamedTuple):
 COMMAND_TYPES = (
     CommandType(1, RegisterNode, (1,)),
     CommandType(2, UnregisterNode, (1,)),
-    CommandType(3, CreateTopic, (1, 2)),
+    CommandType(3, CreateTopic, (1, 2, 3)),
     CommandType(4, DeleteTopic, (1,)),
-    CommandType(5, CreatePartitions, (1, 2)),
-    CommandType(6, RolloverSegment, (1, 2)),
+    CommandType(5, CreatePartitions, (1, 2, 3)),
+    CommandType(6, RolloverSegment, (1, 2, 3)),
     CommandType(7, MoveLogStart, (1,)),
     CommandType(8, SetConfigs, (1,)),
     CommandType(9, AllocateProducerIds, (1,)),
@@ -314,6 +414,10 @@ COMMAND_TYPES = (
     CommandType(12, EndSession, (1,)),
     CommandType(13, MoveSegment, (1,)),
     CommandType(14, RaiseFloors, (2,)),
+    CommandType(15, SetHolders, (3,)),
+    CommandType(16, AssignPartition, (3,)),
+    CommandType(17, MarkLeaving, (3,)),
+    CommandType(18, CommandBatch, (3,)),
 )
 """A command's number is never reused."""
 

@@ -6,7 +6,7 @@ at a rate that ordinary use doesn't keep up with. A clock that is behind gives a
 
 from __future__ import annotations
 
-from walrusmq.broker.metadata.appliers import HIGHEST_NAMED_EPOCH
+from walrusmq.broker.metadata.command_checks import HIGHEST_NAMED_EPOCH
 from walrusmq.broker.metadata.commands import RaiseFloors
 from walrusmq.broker.metadata.image import ClusterImage
 

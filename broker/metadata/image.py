@@ -14,11 +14,15 @@ from typing import Any
 
 from walrusmq.broker.metadata.appliers import APPLIERS
 from walrusmq.broker.metadata.commands import (
+    BATCHED,
     FEATURE_LEVEL,
     LONG_COMMAND_BYTES,
+    MAX_BATCHED,
     Command,
+    CommandBatch,
     NewerFeatureLevel,
     UnreadableCommand,
+    decode_command,
     decode_command_in_steps,
 )
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
@@ -94,7 +98,8 @@ class ClusterImage(ImageState):
 
         Results: RegisterNode its incarnation; CreateTopic, CreatePartitions and DeleteTopic the TopicImage;
         RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the new segment, or None
-        if it has left the chain; MoveSegment the new segment; AllocateProducerIds the first id; else None.
+        if it has left the chain; MoveSegment the new segment; AllocateProducerIds the first id; SetHolders a
+        HoldersChanged; CommandBatch the result or the KafkaError of each command; else None.
         """
         return run_to_end(self._applying(index, command))
 
@@ -102,6 +107,8 @@ class ClusterImage(ImageState):
         """An applier may work in steps, as long as only its last one changes the image."""
         assert index > self.applied_index, "commands are applied once, in their order"
         try:
+            if isinstance(command, CommandBatch):
+                return self._apply_batch(index, command)
             result = APPLIERS[type(command)](self, index, command)
             if isinstance(result, GeneratorType):
                 result = yield from result
@@ -109,13 +116,34 @@ class ClusterImage(ImageState):
             self.applied_index = index
             raise
         self.applied_index = index
+        self._notify(index, command, result)
+        return result
+
+    def _apply_batch(self, index: int, batch: CommandBatch) -> list[Any]:
+        """Subscribers see the commands of a batch, and never the batch."""
+        if len(batch.commands) > MAX_BATCHED:
+            raise UnreadableCommand(f"a batch has {len(batch.commands)} commands, and {MAX_BATCHED} are allowed")
+        self.applied_index = index
+        outcomes: list[Any] = []
+        for payload in batch.commands:
+            try:
+                command = decode_command(bytes(payload), self.feature_level)
+                if not isinstance(command, BATCHED):
+                    raise UnreadableCommand(f"{type(command).__name__} can't be part of a batch")
+                outcomes.append(APPLIERS[type(command)](self, index, command))
+            except KafkaError as refusal:
+                outcomes.append(refusal)
+            else:
+                self._notify(index, command, outcomes[-1])
+        return outcomes
+
+    def _notify(self, index: int, command: Command, result: Any) -> None:
         for callback in tuple(self._subscribers):
             try:
                 callback(index, command, result)
             except Exception:
                 # the command has taken effect on all nodes, even if a subscriber fails here
                 logger.exception("applying command %d (%s) failed on this node", index, type(command).__name__)
-        return result
 
     def snapshot(self) -> bytes:
         """The image as bytes, the same on all nodes that have applied the same commands."""

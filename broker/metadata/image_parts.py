@@ -7,12 +7,14 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, Loss, RolloverReason, RolloverSegment
+from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
 """These raise the epoch even if the leader stays, so that clients notice that the data beyond the seal is gone."""
 
+NO_LOSSES = (0, 0, 0)
 Address = tuple[str, int]
 
 
@@ -29,6 +31,16 @@ class NodeImage:
     highest_feature_level: int
     is_live: bool = True
     """Whether its session is active. Only live nodes are shown to clients and given new partitions."""
+    is_leaving: bool = False
+    """Whether it is about to be removed."""
+    run_id: bytes = ZERO_UUID
+    """That of its last start. Unknown if that was before `COPIES_LEVEL`."""
+    losses: tuple[int, ...] = NO_LOSSES
+    """For each kind of `Loss`, the last incarnation that began with it or a worse one."""
+
+    def has_lost(self, loss: Loss, incarnation: int) -> bool:
+        """Whether the node has had this loss, or a worse one, since that incarnation began."""
+        return self.losses[loss - 1] > incarnation
 
 
 class RolledOver(NamedTuple):
@@ -36,6 +48,13 @@ class RolledOver(NamedTuple):
 
     sealed: SealedSegment
     open: OpenSegment
+
+
+class HoldersChanged(NamedTuple):
+    """The result of SetHolders. ``new`` is None if the segment has left the chain."""
+
+    old: SealedSegment
+    new: SealedSegment | None
 
 
 @dataclass(slots=True)
@@ -50,6 +69,8 @@ class PartitionImage:
     sealed: list[SealedSegment]
     open: OpenSegment
     member_incarnations: tuple[int, ...]
+    copies: int = 1
+    """How many copies it should have, or `AUTO_COPIES`."""
 
     def roll_over(
         self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
@@ -57,7 +78,7 @@ class PartitionImage:
     ) -> RolledOver:  # fmt: skip
         """Seal the open segment with the command's metadata, which has been checked, and open the next.
 
-        An empty segment is dropped from the chain if the leader changes, because idle partitions move now and then.
+        An empty segment is dropped from the chain if the members change, because idle partitions move now and then.
         """
         old = self.open
         sealed = SealedSegment(
@@ -75,13 +96,20 @@ class PartitionImage:
             id=old.id + 1,
             leader=command.next_leader,
             leader_epoch=self._next_epoch(command, epoch_floor),
-            first_offset=command.end_offset,
+            first_offset=max(command.end_offset, command.next_first_offset),
             members=next_members,
+            is_synced=command.next_is_synced,
         )
-        if command.end_offset > old.first_offset or command.next_leader == old.leader:
+        stays = command.next_leader == old.leader and command.next_assigned is None
+        if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
         self.open = opened
-        if not set(next_members) <= set(self.assigned):
+        if command.next_assigned:
+            self.assigned = tuple(command.next_assigned)
+        elif command.next_assigned is not None:  # the partition may have gained copies
+            added = [node_id for node_id in next_members if node_id not in self.assigned]
+            self.assigned += tuple(added[: max(0, len(next_members) - len(self.assigned))])
+        elif not set(next_members) <= set(self.assigned):
             self.assigned = next_members
         self.member_incarnations = next_incarnations
         return RolledOver(sealed, opened)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from walrusmq.broker.metadata.commands import (
     FIRST_FEATURE_LEVEL,
+    Loss,
 )
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
@@ -59,6 +60,26 @@ class ImageState:
         """Whether the node is registered, and its session hasn't ended since."""
         node = self.nodes.get(node_id)
         return node is not None and node.is_live
+
+    def is_current(self, node_id: int, incarnation: int) -> bool:
+        """Whether this incarnation of the node hasn't ended."""
+        node = self.nodes.get(node_id)
+        return node is not None and node.is_live and node.incarnation == incarnation
+
+    def is_fenced(self, partition: PartitionImage) -> bool:
+        """Whether the open segment is shared, and has lost its leader. Nothing is ever appended to it again."""
+        return partition.open.is_shared and not self.is_current(partition.open.leader, partition.member_incarnations[0])
+
+    def current_members(self, partition: PartitionImage) -> list[int]:
+        """The open segment's members that are still in the incarnation in which they became members."""
+        members = zip(partition.open.members, partition.member_incarnations, strict=True)
+        return [node_id for node_id, incarnation in members if self.is_current(node_id, incarnation)]
+
+    def witnesses(self, partition: PartitionImage) -> list[int]:
+        """The open segment's members that can't have lost anything that they acknowledged, live or not."""
+        loss = Loss.ANY if partition.open.is_synced else Loss.UNSYNCED
+        members = zip(partition.open.members, partition.member_incarnations, strict=True)
+        return [each for each, since in members if each in self.nodes and not self.nodes[each].has_lost(loss, since)]
 
     @property
     def live_nodes(self) -> list[NodeImage]:

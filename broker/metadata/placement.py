@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
-from walrusmq.broker.settings.value_types import Boolean
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 from walrusmq.segments.segment import SealedSegment
 
 #: A partition lives on one node.
 MAX_REPLICAS = 1
-DRAINING = "node.draining"
 
 
 def places_of_new_topic(
@@ -91,20 +89,13 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
     return others[start:] + others[:start]
 
 
-def is_draining(image: ClusterImage, node_id: int) -> bool:
-    """Whether the node should get nothing new to lead."""
-    configs = image.node_configs
-    text = configs.get(str(node_id), {}).get(DRAINING) or configs.get(ALL_NODES, {}).get(DRAINING)
-    return text is not None and Boolean().parse(text)
-
-
 def is_compacted(topic: TopicImage, settings: Settings) -> bool:
     """Whether the topic is compacted. If so, a partition's segments belong on one node, which compares their keys."""
     return COMPACT in topic.configs.get("cleanup.policy", settings.log_cleanup_policy)
 
 
 def _takers(image: ClusterImage) -> list[int]:
-    return [node.id for node in image.live_nodes if not is_draining(image, node.id)]
+    return [node.id for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
 
 
 def takers_of_segment(

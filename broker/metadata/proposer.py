@@ -7,10 +7,17 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 from weakref import WeakValueDictionary
 
-from walrusmq.broker.metadata.commands import encode_command_in_steps
+from walrusmq.broker.metadata.commands import (
+    COPIES_LEVEL,
+    MAX_BATCHED,
+    CommandBatch,
+    encode_command,
+    encode_command_in_steps,
+)
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
+from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 
 #: How many commands are proposed in one turn of the event loop, since checking and writing one takes about 50 µs.
@@ -28,6 +35,7 @@ class Proposer:
     def __init__(self, image: ClusterImage, slicer: TimeSlicer) -> None:
         self._image = image
         self._slicer = slicer
+        self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
 
     @property
@@ -42,6 +50,20 @@ class Proposer:
         """
         payload = await self._slicer.run(encode_command_in_steps(command, self._image.feature_level))
         return await self.log.propose(payload)
+
+    async def propose_batched(self, command: Any) -> Any:
+        """Like `propose`, for one of `BATCHED`. Many at a time share entries of the log, in no certain order."""
+        if self._image.feature_level < COPIES_LEVEL or self.log.is_alone:
+            return await self.propose(command)
+        outcome = await self._batcher.call(command)
+        if isinstance(outcome, KafkaError):
+            raise outcome
+        return outcome
+
+    async def _propose_batch(self, commands: list[Any]) -> list[Any]:
+        payloads = [encode_command(command, self._image.feature_level) for command in commands]
+        outcomes: list[Any] = await self.propose(CommandBatch(commands=payloads))
+        return outcomes
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
         """The lock for one resource's configs. A change builds on the current values, so changes can't overlap."""

@@ -8,20 +8,21 @@ from __future__ import annotations
 import struct
 from typing import Any, NamedTuple
 
-from walrusmq.broker.metadata.commands import EXPLICIT_EPOCHS_LEVEL, CommandListener, NamedValue
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, EXPLICIT_EPOCHS_LEVEL, CommandListener, NamedValue
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
-from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_parts import NO_LOSSES, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
-SNAPSHOT_VERSION = 5
-"""Version 1 added the generations of sealed segments; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors."""
+SNAPSHOT_VERSION = 6
+"""Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, copies."""
+LEVEL_2_VERSION = 5
 LEVEL_1_VERSION = 4
 ZERO_EPOCHS_VERSION = 3
 """The newest versions that the two releases of feature level 1 can read. See `ClusterImage.has_zero_epochs`."""
@@ -43,6 +44,9 @@ class SavedNode:
     software_version: str = field(String, "0+")
     highest_feature_level: int = field(Int16, "0+")
     is_live: bool = field(Bool, "2+", default=True)
+    is_leaving: bool = field(Bool, "6+", ignorable=True)
+    run_id: bytes = field(Uuid, "6+", default=ZERO_UUID, ignorable=True)
+    losses: list[int] = field(Array(Int64), "6+", ignorable=True)
 
 
 @declared_struct
@@ -59,6 +63,7 @@ class SavedSealedSegment:
     max_timestamp_offset: int = field(Int64, "0+")
     members: list[int] = field(Array(Int32), "0+")
     generation: int = field(Int32, "1+")
+    version: int = field(Int32, "6+", ignorable=True)
 
 
 @declared_struct
@@ -70,6 +75,7 @@ class SavedOpenSegment:
     leader_epoch: int = field(Int32, "0+")
     first_offset: int = field(Int64, "0+")
     members: list[int] = field(Array(Int32), "0+")
+    is_synced: bool = field(Bool, "6+", ignorable=True)
 
 
 @declared_struct
@@ -81,6 +87,7 @@ class SavedPartition:
     sealed: list[SavedSealedSegment] = field(Array(SavedSealedSegment), "0+")
     open: SavedOpenSegment = field(SavedOpenSegment, "0+")
     member_incarnations: list[int] = field(Array(Int64), "0+")
+    copies: int = field(Int16, "6+", default=1, ignorable=True)
 
 
 @declared_struct
@@ -111,7 +118,7 @@ class SavedNodeConfigs:
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
 
 
-@message(api_key=None, kind="data", versions="0-5", flexible="0+")
+@message(api_key=None, kind="data", versions="0-6", flexible="0+")
 class SavedImage:
     """A ClusterImage."""
 
@@ -163,7 +170,7 @@ def encode_image(image: ImageState) -> Steps[bytes]:
         first_epoch_floor=image.first_epochs.floor,
         first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
-    version = SNAPSHOT_VERSION
+    version = SNAPSHOT_VERSION if image.feature_level >= COPIES_LEVEL else LEVEL_2_VERSION
     if image.feature_level < EXPLICIT_EPOCHS_LEVEL:
         version = ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
     parts: list[bytes] = [_PREFIX.pack(version)]
@@ -218,6 +225,9 @@ def _saved_node(node: NodeImage) -> SavedNode:
         software_version=node.software_version,
         highest_feature_level=node.highest_feature_level,
         is_live=node.is_live,
+        is_leaving=node.is_leaving,
+        run_id=node.run_id,
+        losses=list(node.losses),
     )
 
 
@@ -230,6 +240,9 @@ def _node(saved: SavedNode) -> NodeImage:
         software_version=saved.software_version,
         highest_feature_level=saved.highest_feature_level,
         is_live=saved.is_live,
+        is_leaving=saved.is_leaving,
+        run_id=saved.run_id,
+        losses=tuple(saved.losses) or NO_LOSSES,
     )
 
 
@@ -258,15 +271,17 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
             SealedSegment(
                 segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,
                 segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, share(segment.members),
-                segment.generation,
+                segment.generation, segment.version,
             )
             for segment in each.sealed
         ]  # fmt: skip
+        last = each.open
         opened = OpenSegment(
-            each.open.id, each.open.leader, each.open.leader_epoch, each.open.first_offset, share(each.open.members)
+            last.id, last.leader, last.leader_epoch, last.first_offset, share(last.members), last.is_synced
         )
+        incarnations = share(each.member_incarnations)
         partitions.append(
-            PartitionImage(share(each.assigned), each.log_start_offset, sealed, opened, share(each.member_incarnations))
+            PartitionImage(share(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies)
         )
         yield
     return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)

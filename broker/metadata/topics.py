@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata import appliers
 from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
 from walrusmq.broker.metadata.placement import checked_nodes, places_of_new_topic
 from walrusmq.broker.settings.topic_configs import check_together, validate
@@ -42,7 +43,7 @@ DEFAULT_COUNT = -1
 #: Kafka's name for its metadata log: no topic may have it, since tools treat it specially.
 METADATA_LOG_NAME = "__cluster_metadata"
 #: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
-OFFSETS_TOPIC = "__consumer_offsets"
+OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, "__transaction_state", "__share_group_state"))
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")

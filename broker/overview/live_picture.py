@@ -25,7 +25,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
-from walrusmq.broker.metadata.placement import is_draining
+from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.problems import problems, warnings

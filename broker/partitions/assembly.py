@@ -118,7 +118,9 @@ class PartitionManager:
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.decommission import Decommission
         from walrusmq.broker.partitions.peer_requests import PeerRequests
+        from walrusmq.broker.replication.copy_reads import CopyReads
         from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
+        from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         parts = self._parts
         decommission = Decommission(parts.me, parts.image, self.led, self.rollovers, self._copies, parts.slicer)
@@ -129,7 +131,8 @@ class PartitionManager:
 
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers()}
-        return {**handlers, EmptyNodeRequest: decommission.answer}
+        copy_reads = CopyReads(self._store, self._cluster.request)
+        return {**handlers, EmptyNodeRequest: decommission.answer, ReadCopyRequest: copy_reads.answer}
 
     async def _stop_decommission(self) -> None:
         if self._decommission is not None:

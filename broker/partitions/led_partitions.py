@@ -260,7 +260,7 @@ class LedPartitions:
     def _open(self, topic: TopicImage, index: int) -> Partition:
         image = topic.partitions[index]
         partition = self._store.open_partition(
-            topic.name, topic.id, index, self._log_config(topic), image.sealed, image.open, image.log_start_offset
+            topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset
         )
         partition.on_full = self._rollovers.begin
         self.traffic.opened(partition, self._settings.metrics_partitions)
@@ -383,9 +383,10 @@ class LedPartitions:
     def _configure_one(self, partition: Partition) -> None:
         topic = self._image.topics.get(partition.topic_id)
         if topic is not None:
-            partition.config = self._log_config(topic)
+            partition.config = self.log_config(topic)
 
-    def _log_config(self, topic: TopicImage) -> LogConfig:
+    def log_config(self, topic: TopicImage) -> LogConfig:
+        """The settings of a topic's partitions, whoever leads them."""
         own = is_internal(topic.name), frozenset(topic.configs.items())
         config = self._configs.get(own)
         if config is None:

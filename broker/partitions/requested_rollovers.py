@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
-from walrusmq.broker.metadata.placement import is_draining
+from walrusmq.broker.metadata.members import is_draining
 from walrusmq.consensus.transport.errors import NotSent, TransportError
 from walrusmq.protocol.errors import (
     NotLeaderOrFollower,

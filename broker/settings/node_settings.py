@@ -139,6 +139,26 @@ class Settings(TopicDefaults):
         "differences between clocks. The same on all nodes.",
     )
 
+    # Copies
+    replica_lag_time_max_ms: int = kafkas(
+        Integer(-MAX_INT64, MAX_INT64),
+        2_000,
+        "How long a leader waits for a follower before it continues without it. At least 100 ms count.",
+    )
+    replica_rejoin_ms: int = ours(
+        Integer(0, MAX_INT32),
+        10_000,
+        "How long a node must be live before it follows open segments again. This doubles each time it lags.",
+        is_changeable=True,
+    )
+    repair_delay_ms: int = ours(
+        Integer(0, MAX_INT64),
+        300_000,
+        "How long a node may be down before others copy its sealed segments. A segment with fewer than "
+        "min.insync.replicas live copies is copied at once.",
+        is_changeable=True,
+    )
+
     # Maintenance
     node_draining: bool = ours(
         Boolean(),

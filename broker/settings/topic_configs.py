@@ -120,7 +120,15 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         is_only_compacted=COMPACT in policy and DELETE not in policy,
         rotates=values["walrus.rotation"] == "on",
         is_reserved=is_reserved,
+        min_insync_replicas=values["min.insync.replicas"]
+        if _is_given("min.insync.replicas", configs, settings)
+        else None,
+        allows_unclean_election=values["unclean.leader.election.enable"],
     )
+
+
+def _is_given(name: str, configs: Mapping[str, str], settings: Settings) -> bool:
+    return name in configs or settings.is_given(name)
 
 
 def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:

@@ -5,14 +5,16 @@ from __future__ import annotations
 import dataclasses
 from typing import Any, Literal
 
-from walrusmq.broker.settings.sources import TopicConfig, kafkas
+from walrusmq.broker.settings.sources import TopicConfig, kafkas, ours
 from walrusmq.broker.settings.value_types import (
     AS_PRODUCED,
     COMPRESSION_TYPE,
     MAX_INT64,
+    Boolean,
     Choice,
     Decimal,
     Integer,
+    Short,
     ValueType,
     WordList,
 )
@@ -37,7 +39,34 @@ class TopicDefaults:
     # New topics
     num_partitions: int = kafkas(Integer(1), 1, "The default number of partitions for new topics.")
     default_replication_factor: int = kafkas(
-        Integer(1, 32767), 1, "The default replication factor for new topics. Only 1 is supported so far."
+        Integer(1, 32767),
+        1,
+        "The number of copies for new topics. If unset: three, or one on each node of a smaller cluster, and more as "
+        "it grows.",
+    )
+    offsets_topic_replication_factor: int = kafkas(
+        Short(1), 1, "The number of copies for __consumer_offsets when it is created. If unset, like that of topics."
+    )
+    allow_fewer_replicas: bool = ours(
+        Boolean(),
+        False,
+        "Accept a replication factor above the number of nodes. The missing copies are made as nodes join.",
+        is_changeable=True,
+    )
+
+    # Copies
+    min_insync_replicas: int = default_of(
+        "min.insync.replicas",
+        Integer(1),
+        1,
+        "Refuse records unless this many nodes can store them. If unset: 2 from three copies on, and otherwise 1. "
+        "It never exceeds the copies that the cluster has nodes for.",
+    )
+    unclean_leader_election_enable: bool = default_of(
+        "unclean.leader.election.enable",
+        Boolean(),
+        False,
+        "Let a partition go on while every node that surely has all its records is down. Records may be lost.",
     )
 
     # Records

@@ -35,7 +35,7 @@ _ACCEPTED: dict[ValueType, str] = {
     log.preallocate*=false sasl.oauthbearer.allow.unverified.audience=false
     sasl.oauthbearer.allow.unverified.issuer=false sasl.oauthbearer.assertion.claim.jti.include=false
     ssl.allow.dn.changes=false ssl.allow.san.changes=false transaction.partition.verification.enable*=true
-    transaction.two.phase.commit.enable=false unclean.leader.election.enable*=false
+    transaction.two.phase.commit.enable=false
     """,
     Integer(-MAX_INT32): """
     broker.heartbeat.interval.ms=2000 broker.session.timeout.ms=9000 controller.socket.timeout.ms=30000
@@ -90,7 +90,7 @@ _ACCEPTED: dict[ValueType, str] = {
     group.streams.min.session.timeout.ms=45000 group.streams.session.timeout.ms=45000
     kafka.metrics.polling.interval.secs=10 log.index.size.max.bytes*=10485760@4..
     max.decompressed.message.bytes*=2147483639@1..2147483639 max.request.partition.size.limit=2000
-    metadata.log.segment.bytes=1073741824@8388608.. metrics.num.samples=2 min.insync.replicas*=1 num.io.threads*=8
+    metadata.log.segment.bytes=1073741824@8388608.. metrics.num.samples=2 num.io.threads*=8
     num.network.threads*=3 num.recovery.threads.per.data.dir*=2 num.replica.fetchers*=1 offsets.load.buffer.size=5242880
     queued.max.requests=500 quota.window.num=11 quota.window.size.seconds=1 remote.fetch.max.wait.ms*=500
     remote.log.manager.copier.thread.pool.size*=10 remote.log.manager.copy.quota.window.num=11
@@ -121,7 +121,7 @@ _ACCEPTED: dict[ValueType, str] = {
     log.local.retention.ms*=-2@-2.. log.remote.copy.lag.bytes*=-1@-1.. log.remote.copy.lag.ms*=0@-1..
     log.roll.jitter.ms* metadata.log.segment.ms=604800000 metadata.max.retention.bytes=104857600
     metadata.max.retention.ms=604800000 queued.max.request.bytes=-1 replica.high.watermark.checkpoint.interval.ms=5000
-    replica.lag.time.max.ms=30000 sasl.kerberos.min.time.before.relogin*=60000 sasl.login.retry.backoff.max.ms=10000
+    sasl.kerberos.min.time.before.relogin*=60000 sasl.login.retry.backoff.max.ms=10000
     sasl.login.retry.backoff.ms=100 sasl.oauthbearer.jwks.endpoint.refresh.ms=3600000
     sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=10000 sasl.oauthbearer.jwks.endpoint.retry.backoff.ms=100
     socket.connection.setup.timeout.max.ms=30000 socket.connection.setup.timeout.ms=10000
@@ -218,7 +218,6 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
     ("all data is in data.dir", AnyText(ConfigType.STRING), "metadata.log.dir"),
     ("topics can always be deleted", Boolean(), "delete.topic.enable=true"),
     ("compacted topics are always compacted", Boolean(), "log.cleaner.enable=true"),
-    ("partitions aren't replicated yet", Short(1), "offsets.topic.replication.factor=1"),
     ("there is no tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )
 
@@ -228,9 +227,8 @@ _OF_TOPICS = """
     compression.zstd.level=compression.zstd.level
     index.interval.bytes=log.index.interval.bytes local.retention.bytes=log.local.retention.bytes
     local.retention.ms=log.local.retention.ms max.decompressed.message.bytes=max.decompressed.message.bytes
-    min.insync.replicas=min.insync.replicas preallocate=log.preallocate remote.copy.lag.bytes=log.remote.copy.lag.bytes
+    preallocate=log.preallocate remote.copy.lag.bytes=log.remote.copy.lag.bytes
     remote.copy.lag.ms=log.remote.copy.lag.ms segment.index.bytes=log.index.size.max.bytes
-    unclean.leader.election.enable=unclean.leader.election.enable
 """
 #: Topic settings that have no broker equivalent, in the same format.
 _OF_TOPICS_ALONE: dict[ValueType, str] = {

@@ -1,0 +1,196 @@
+"""What the commands about a partition's segments do to the cluster image. See ``appliers`` for the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from walrusmq.broker.metadata.command_checks import (
+    check_confirmed,
+    check_incarnation,
+    checked_epoch,
+    incarnations_of,
+    node_set,
+)
+from walrusmq.broker.metadata.commands import (
+    COPIES_LEVEL,
+    DERIVED_EPOCH,
+    CompactSegment,
+    MoveLogStart,
+    MoveSegment,
+    RolloverReason,
+    RolloverSegment,
+    SetHolders,
+)
+from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver
+from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.refusals import (
+    StaleCompaction,
+    StaleMove,
+    StaleRollover,
+)
+from walrusmq.protocol.errors import (
+    InvalidReplicaAssignment,
+    InvalidRequest,
+    OffsetOutOfRange,
+)
+from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
+
+
+def _count_lost(image: ImageState, leader: int) -> None:
+    image.led_counts[leader] -= 1
+    if not image.led_counts[leader]:
+        del image.led_counts[leader]
+
+
+def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> RolledOver:
+    partition = image.partition(command.topic_id, command.partition)
+    old = partition.open
+    if (command.segment_id, command.leader) != (old.id, old.leader):
+        raise StaleRollover(
+            f"segment {command.segment_id} of leader {command.leader} isn't open: it is segment {old.id} of leader"
+            f" {old.leader} now"
+        )
+    _check_closer(image, partition, command)
+    if command.first_offset != old.first_offset or command.end_offset < old.first_offset or command.size_bytes < 0:
+        raise InvalidRequest(
+            f"segment {old.id} begins at offset {old.first_offset}: it can't be sealed as"
+            f" {command.first_offset} to {command.end_offset} in {command.size_bytes} bytes"
+        )
+    if command.end_offset < partition.log_start_offset:
+        raise InvalidRequest(
+            f"segment {old.id} can't end at offset {command.end_offset}: the log starts at "
+            f"{partition.log_start_offset}, and earlier offsets can't be reused"
+        )
+    _check_holders(image, old, command)
+    next_members = node_set(image, command.next_members, "the next members")
+    if command.next_leader not in next_members:
+        raise InvalidReplicaAssignment(f"the next leader {command.next_leader} isn't one of {next_members}")
+    if command.next_assigned:
+        node_set(image, command.next_assigned, "the assigned nodes")
+    if command.next_leader_epoch != DERIVED_EPOCH:
+        checked_epoch(command.next_leader_epoch)
+    before, epoch_floor = len(partition.sealed), image.topics[command.topic_id].epoch_floor
+    rolled = partition.roll_over(
+        command, image.share(command.members), next_members, incarnations_of(image, next_members), epoch_floor
+    )
+    partition.assigned = image.share(partition.assigned)
+    image.sealed_segment_count += len(partition.sealed) - before
+    if rolled.open.leader != old.leader:
+        _count_lost(image, old.leader)
+        image.led_counts[rolled.open.leader] += 1
+    return rolled
+
+
+def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
+    """Only the leader may seal a segment, until it is fenced. Then only a failover may."""
+    if image.feature_level < COPIES_LEVEL or not partition.open.is_shared:
+        check_incarnation(image, command.leader, command.leader_incarnation)
+    elif (is_fenced := image.is_fenced(partition)) != (command.reason == RolloverReason.LEADER_LOST):
+        raise StaleRollover(f"segment {command.segment_id} {'is' if is_fenced else 'is not'} fenced")
+
+
+def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment) -> None:
+    """With one member before and after, the leader speaks for itself. Otherwise each node must have confirmed."""
+    if image.feature_level < COPIES_LEVEL or not (old.is_shared or len(command.next_members) > 1):
+        if not set(command.members) <= set(old.members):
+            raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
+        return
+    if command.size_bytes:
+        node_set(image, command.members, "the holders")
+    if command.next_members[:1] != [command.next_leader]:
+        raise InvalidReplicaAssignment(f"the next leader must be the first of {command.next_members}")
+    check_confirmed(image, command.confirmed_by, (*command.members, *command.next_members))
+
+
+def _move_log_start(image: ImageState, index: int, command: MoveLogStart) -> tuple[SealedSegment, ...]:
+    if command.log_start_offset < 0:
+        raise OffsetOutOfRange(f"{command.log_start_offset} isn't a valid offset")
+    dropped = image.partition(command.topic_id, command.partition).move_log_start(command.log_start_offset)
+    image.sealed_segment_count -= len(dropped)
+    return dropped
+
+
+def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> SealedSegment | None:
+    partition = image.partition(command.topic_id, command.partition)
+    place = place_of(partition.sealed, command.segment_id)
+    if place is None or partition.sealed[place].generation >= command.generation:
+        raise StaleCompaction(
+            f"segment {command.segment_id} is gone, or has generation {command.generation} or a later one"
+        )
+    if command.size_bytes and partition.open.leader not in partition.sealed[place].members:
+        raise StaleCompaction(
+            f"segment {command.segment_id} is no longer on the leader, and only the leader compacts it"
+        )
+    if command.written_by >= 0 and command.written_by not in partition.sealed[place].members:
+        raise StaleCompaction(f"segment {command.segment_id} has left node {command.written_by}, which compacted it")
+    if command.size_bytes < 0:
+        raise InvalidRequest(f"segment {command.segment_id} can't have {command.size_bytes} bytes")
+    compacted = partition.compact(place, command)
+    if compacted is None:
+        image.sealed_segment_count -= 1
+        return None
+    return _changed_segment(image, partition, place, compacted)
+
+
+def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
+    """Put a changed segment into the chain. Older snapshots have no versions, so those begin at `COPIES_LEVEL`."""
+    if image.feature_level >= COPIES_LEVEL:
+        segment = replace(segment, version=segment.version + 1)
+    partition.sealed[place] = segment
+    return segment
+
+
+def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersChanged:
+    partition = image.partition(command.topic_id, command.partition)
+    place = place_of(partition.sealed, command.segment_id)
+    if place is None or partition.sealed[place].version != command.version:
+        raise StaleMove(f"segment {command.segment_id} is gone, or has changed since version {command.version}")
+    old = partition.sealed[place]
+    if not command.holders:
+        del partition.sealed[place]
+        image.sealed_segment_count -= 1
+        return HoldersChanged(old, None)
+    is_same_log = command.generation == old.generation
+    if command.generation < old.generation or command.size_bytes < 0:
+        raise InvalidRequest(
+            f"segment {old.id} can't have generation {command.generation}, of {command.size_bytes} bytes"
+        )
+    holders = node_set(image, command.holders, "the holders")
+    check_confirmed(image, command.confirmed_by, set(holders) - set(old.members if is_same_log else ()))
+    new = replace(old, members=holders)
+    if not is_same_log:
+        new = replace(
+            new,
+            generation=command.generation,
+            size_bytes=command.size_bytes,
+            max_timestamp=command.max_timestamp,
+            max_timestamp_offset=command.max_timestamp_offset,
+        )
+    return HoldersChanged(old, _changed_segment(image, partition, place, new))
+
+
+def _move_segment(image: ImageState, index: int, command: MoveSegment) -> SealedSegment:
+    partition = image.partition(command.topic_id, command.partition)
+    place = place_of(partition.sealed, command.segment_id)
+    if place is None or partition.sealed[place].generation != command.generation:
+        raise StaleMove(f"segment {command.segment_id} is gone, or isn't of generation {command.generation} now")
+    members = partition.sealed[place].members
+    if command.source not in members or command.target in members:
+        raise StaleMove(
+            f"segment {command.segment_id} is held by {list(members)}: it can't move from node {command.source} to"
+            f" node {command.target}"
+        )
+    check_incarnation(image, command.target, command.target_incarnation)
+    moved = image.share(command.target if member == command.source else member for member in members)
+    return _changed_segment(image, partition, place, replace(partition.sealed[place], members=moved))
+
+
+SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
+    RolloverSegment: _roll_over,
+    MoveLogStart: _move_log_start,
+    CompactSegment: _compact_segment,
+    MoveSegment: _move_segment,
+    SetHolders: _set_holders,
+}

@@ -1,0 +1,4 @@
+"""Moves the bytes of segments between nodes. ``partitions`` decides what goes where.
+
+- ``copy_reads`` reads the files of another node's copy.
+"""

@@ -1,0 +1,28 @@
+"""ReadCopy: read a part of another node's copy of a segment, to complete one's own."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.schema import field, message
+
+
+@message(api_key=10021, kind="request", versions="0", flexible="0+")
+class ReadCopyRequest:
+    """``file`` is the suffix of one of the segment's files. A part ends at ``end``, or sooner; -1: no limit."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    generation: int = field(Int32, "0+")
+    file: str = field(String, "0+")
+    position: int = field(Int64, "0+")
+    end: int = field(Int64, "0+", default=-1)
+
+
+@message(api_key=10021, kind="response", versions="0", flexible="0+")
+class ReadCopyResponse:
+    """The data is empty past the file's end, or if there is no such file. It may end in the middle of a batch."""
+
+    error_code: int = field(Int16, "0+")
+    error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
+    data: bytes = field(Bytes, "0+", default=b"")

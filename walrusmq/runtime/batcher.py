@@ -1,0 +1,72 @@
+"""Lets many callers share few requests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Generic, TypeVar
+
+Item = TypeVar("Item")
+Outcome = TypeVar("Outcome")
+
+MAX_IN_FLIGHT = 4
+"""With more batches under way, calls wait, and so fill the next batch."""
+
+
+class Batcher(Generic[Item, Outcome]):
+    """Calls of one turn of the event loop form a batch. Nothing runs once every caller has left."""
+
+    def __init__(self, send: Callable[[list[Item]], Awaitable[Sequence[Outcome]]], max_items: int) -> None:
+        """``send`` returns an outcome for each item. If it raises an error, each caller gets that."""
+        self._send = send
+        self._max_items = max_items
+        self._waiting: deque[tuple[Item, asyncio.Future[Outcome]]] = deque()
+        self._senders: set[asyncio.Task[None]] = set()
+        self._callers = 0
+        self._is_due = False
+
+    async def call(self, item: Item) -> Outcome:
+        """Send the item with the next batch, and return its outcome."""
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._waiting.append((item, outcome))
+        self._send_soon()
+        self._callers += 1
+        try:
+            return await outcome
+        finally:
+            self._callers -= 1
+            if not self._callers and outcome.cancelled():
+                self._waiting.clear()
+                for sender in self._senders:
+                    sender.cancel()
+
+    def _send_soon(self) -> None:
+        if not self._is_due:
+            self._is_due = True
+            asyncio.get_running_loop().call_soon(self._send_waiting)
+
+    def _send_waiting(self) -> None:
+        self._is_due = False
+        while self._waiting and len(self._senders) < MAX_IN_FLIGHT:
+            calls = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._max_items))]
+            sender = asyncio.get_running_loop().create_task(self._send_batch(calls), name="sending a batch")
+            self._senders.add(sender)
+            sender.add_done_callback(self._sent)
+
+    def _sent(self, sender: asyncio.Task[None]) -> None:
+        self._senders.discard(sender)
+        if self._waiting:
+            self._send_soon()
+
+    async def _send_batch(self, calls: list[tuple[Item, asyncio.Future[Outcome]]]) -> None:
+        try:
+            answered = list(zip(calls, await self._send([item for item, _ in calls]), strict=True))
+        except Exception as error:
+            for _, waiting in calls:
+                if not waiting.done():
+                    waiting.set_exception(error)
+            return
+        for (_, waiting), outcome in answered:
+            if not waiting.done():
+                waiting.set_result(outcome)
