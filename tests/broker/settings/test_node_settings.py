@@ -41,13 +41,15 @@ OTHER_TEXTS = {
     "log.format": "json",
     "auto.leader.rebalance.enable": "false",
     "node.draining": "true",
+    "allow.fewer.replicas": "true",
+    "unclean.leader.election.enable": "true",
     "ready.file": "/run/ready.json",
 }
 NUMBER = "1048577"
 
 
 def other_text(name: str) -> str:
-    return OTHER_TEXTS.get(name, "3" if name == "default.replication.factor" else NUMBER)
+    return OTHER_TEXTS.get(name, "3" if name.endswith(".replication.factor") else NUMBER)
 
 
 @pytest.mark.parametrize("name", SETTINGS)

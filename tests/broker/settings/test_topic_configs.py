@@ -268,4 +268,9 @@ def test_compact_only_can_come_from_the_topic_or_the_node(policy: str, is_only_s
 def test_the_default_of_every_topic_config_is_in_topic_defaults() -> None:
     inherited = {config.node_config for config in TOPIC_CONFIGS.values()}
     declared = {field.name.replace("_", ".") for field in dataclasses.fields(TopicDefaults)}
-    assert declared == inherited | {"num.partitions", "default.replication.factor"}
+    assert declared == inherited | {
+        "num.partitions",
+        "default.replication.factor",
+        "offsets.topic.replication.factor",
+        "allow.fewer.replicas",
+    }

@@ -45,7 +45,6 @@ def test_an_ignored_setting_is_accepted_and_validated(name: str) -> None:
         ("ssl.keystore.location", "/etc/keys", "must be left out \\(there is no encryption"),
         ("authorizer.class.name", "org.example.Authorizer", "must be empty \\(there is no encryption"),
         ("controller.quorum.voters", "1@a:9093", "the join setting"),
-        ("offsets.topic.replication.factor", "3", "must be 1 \\(partitions aren't replicated yet"),
     ],
 )
 def test_a_setting_that_is_unsafe_to_ignore_is_rejected_with_the_reason(name: str, value: str, reason: str) -> None:
