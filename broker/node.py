@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, end_draining
+from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, Services
@@ -42,13 +43,13 @@ from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import naming_setting
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
+from walrusmq.segments.folder_use import Restored, note_use
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.settings.node_settings import Settings
-    from walrusmq.segments.folder_use import Restored
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -111,7 +112,8 @@ class Node:
         parts = NodeParts(
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer
         )
-        self.cluster = Cluster(parts)
+        self._run = Run(self.store)
+        self.cluster = Cluster(parts, self._run)
         self.partitions = partitions = PartitionManager(parts, self.store, self.cluster)
         self.led, self.rollovers = partitions.led, partitions.rollovers
         self.cluster.callbacks = ClusterCallbacks(
@@ -206,6 +208,7 @@ class Node:
         self._opened.push_async_callback(self.monitoring.stop)
         self.http_address = await self.monitoring.start()
         await self.cluster.register(self.listen_address)
+        note_use(self.files, self.store.folder)
         await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
         self.take_changed_settings()
@@ -364,6 +367,7 @@ class Node:
 
     async def _open_logs(self) -> Restored:
         restored = self._folder.find_restored()
+        self._run.look_back(restored)
         self.image.has_zero_epochs = self.me.has_zero_epochs
         self.partitions.start_store(restored, self._opened)
         assert self.internal_address is not None, "the internal listener starts first"
@@ -384,6 +388,9 @@ class Node:
         )
         self._opened.push_async_callback(self._stop_log)
         await self.log.start()
+        if len(self.log.core.configuration.members) > 1 and self._folder.stamps.give_up_missing_topics():
+            self.store.treat_as_restored()  # the other nodes can refill it
+            restored = restored._replace(topics=True)
         await self.cluster.find_members()
         self.take_changed_settings()
         return restored
@@ -397,10 +404,14 @@ class Node:
     def _load_image(self, snapshot: bytes) -> Steps[None]:
         """Load the image from a snapshot, at startup or when this node has fallen far behind."""
         yield from self.image.load_in_steps(snapshot)
+        self._catch_up()
+
+    def _catch_up(self) -> None:
+        """Follow a change that may concern anything in the image."""
+        self.cluster.image_replaced()
         if self._has_opened:
             self.take_changed_settings()
             self.led.catch_up()
-            self.cluster.image_replaced()
             if self._coordinator is not None:
                 self._coordinator.catch_up()
 

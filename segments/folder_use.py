@@ -6,7 +6,7 @@ import logging
 from typing import NamedTuple
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_whole
+from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_whole
 from walrusmq.segments.log.checkpoint import MARKER_FILE, read_marker
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
 from walrusmq.segments.stamps import is_copy, is_other_id, mark_as_copy, stamp
@@ -17,6 +17,9 @@ METADATA_FOLDER = "metadata"
 TOPICS_FOLDER = "topics"
 USE_FILE = "segments.use"
 """Records the boot id and the id of the topics folder at the last start."""
+RUN_FILE = "run"
+"""In the topics folder of a cluster's node: the id of the last run that the cluster knows."""
+RUN_FILES = frozenset({RUN_FILE, RUN_FILE + UNFINISHED})
 
 
 class Restored(NamedTuple):
@@ -26,13 +29,17 @@ class Restored(NamedTuple):
     topics: bool = False
 
 
-def note_use(files: Files, folder: str) -> bool:
-    """Record this start, and return whether the machine may have lost power since the last one. Raises OSError."""
+def may_have_lost_power(files: Files, folder: str) -> bool:
+    """Whether the machine may have lost power since the last `note_use`. Raises OSError."""
     boot_id, last_use = files.boot_id(), _last_use(files, folder)
-    use = boot_id, str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
-    if use != last_use:
-        write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
     return not boot_id or last_use is None or last_use[0] != boot_id
+
+
+def note_use(files: Files, folder: str) -> None:
+    """Record this start, once the node has registered with what it found. Raises OSError."""
+    use = files.boot_id(), str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
+    if use != _last_use(files, folder):
+        write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
 
 
 def add_empty_logs(files: Files, folder: str) -> None:
@@ -91,6 +98,13 @@ class FolderStamps:
         if not any(restored):
             self.renew()
         return restored
+
+    def give_up_missing_topics(self) -> bool:
+        """Stop waiting for a topics folder that `check` found empty, and say if there was one. Raises OSError."""
+        lacked, self._lacks_topics = self._lacks_topics, False
+        if lacked:
+            mark_as_copy(self._files, self._topics)
+        return lacked
 
     def _find_copies(self, had_lock: bool) -> Restored:
         metadata, topics = is_copy(self._files, self._metadata), is_copy(self._files, self._topics)

@@ -14,7 +14,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
-from walrusmq.segments.folder_use import TOPICS_FOLDER, note_use
+from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
 from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
@@ -90,15 +90,19 @@ class SegmentStore:
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
         self._clean_points = take_marker(self.files, self.folder)
-        self._found = set(self.files.listdir(self._topics_folder)) - {SET_ASIDE, *STAMP_FILES}
+        self._found = set(self.files.listdir(self._topics_folder)) - {SET_ASIDE, *STAMP_FILES, *RUN_FILES}
         self._was_set_aside = set(names_set_aside(self.files, self._topics_folder))
-        self._has_lost_power = note_use(self.files, self.folder)
-        self._is_restored = is_restored
+        self._has_lost_power = may_have_lost_power(self.files, self.folder)
         if is_restored:
-            self._clean_points.clear()
-            self._forget_compactions()
+            self.treat_as_restored()
         if self._found:
             self.files.sync_folder(self._topics_folder)
+
+    def treat_as_restored(self) -> None:
+        """Trust nothing that the last stop has recorded. No partition may be open yet. Raises OSError."""
+        self._is_restored = True
+        self._clean_points.clear()
+        self._forget_compactions()
 
     @property
     def has_folders(self) -> bool:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.registration import Registration
+from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
@@ -39,10 +40,10 @@ class Cluster:
     callbacks: ClusterCallbacks
     """Set before the start."""
 
-    def __init__(self, parts: NodeParts) -> None:
+    def __init__(self, parts: NodeParts, run: Run) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
-        self.registration = Registration(parts, self._reached_at)
+        self.registration = Registration(parts, run, self._reached_at)
         self.counters = TransportCounters()
         parts.proposer.others_have_applied = self.others_have_applied
         self._parts = parts
@@ -114,7 +115,10 @@ class Cluster:
             await self._multi_node.wait_for_promotion()
 
     async def report_loss(self) -> None:
-        """Register again, as a node that may have lost records. This ends its part in all open, shared segments."""
+        """Register again, as a node that may have lost records. This ends its part in all open, shared segments.
+
+        Returns once the image says so. If the node stops first, the caller is cancelled, and the next start reports it.
+        """
         await self.registration.report_loss()
 
     async def leave(self, timeout_s: float) -> None:

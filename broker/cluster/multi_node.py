@@ -53,6 +53,7 @@ class MultiNode:
         self._clock = parts.clock
         self._image = parts.image
         self._proposer = parts.proposer
+        self._registration = registration
         self._is_started = False
         self._tasks = Tasks(logger)
         self.handlers = PeerHandlers()
@@ -96,6 +97,8 @@ class MultiNode:
         self._is_started = True
         self.peers.open()
         self._image.subscribe(self._follow)
+        self._image.subscribe(self._registration.follow)
+        self._tasks.run(self._registration.store_run(), "storing the id of this run")
         self.controller.start()
         self._tasks.run(self.membership.watch(), "monitoring the membership")
         self.on_change(self._clock.monotonic())
@@ -106,6 +109,7 @@ class MultiNode:
         await self._tasks.end()
         if self._is_started:
             self._image.unsubscribe(self._follow)
+            self._image.unsubscribe(self._registration.follow)
             await self.controller.stop()
             await self.admission.stop()
             await self.removal.stop()
@@ -126,8 +130,9 @@ class MultiNode:
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""
-        self.controller.image_replaced()
-        self.membership.look()
+        if self._is_started:
+            self.controller.image_replaced()
+            self.membership.look()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         if isinstance(command, UnregisterNode):

@@ -10,6 +10,7 @@ from typing import Any
 
 import walrusmq
 from walrusmq.broker.cluster.liveness import NodeSession
+from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     CommandListener,
@@ -25,7 +26,7 @@ from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain
+from walrusmq.consensus.errors import NoController, ProposalRefused, ProposalUncertain, TooManyProposals
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.address import HostPort, is_loopback
@@ -36,7 +37,6 @@ CLIENT_LISTENER = "CLIENT"
 """The one client listener's name. Clients never see it; nodes match each other's addresses by it."""
 NETWORK_ADDRESS = "NETWORK"
 """The listener name under which a node registers its network address, if it advertises a different one."""
-LOSS_POLL_S = 0.02
 REGISTER_RETRY_S = 0.2
 """The delay before a failed registration is retried."""
 
@@ -44,13 +44,18 @@ REGISTER_RETRY_S = 0.2
 class Registration:
     """Created at startup, renewed whenever the cluster has declared the node dead, and ended by a graceful shutdown."""
 
-    def __init__(self, parts: NodeParts, reached_at: Callable[[HostPort], HostPort]) -> None:
+    def __init__(self, parts: NodeParts, run: Run, reached_at: Callable[[HostPort], HostPort]) -> None:
         """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(parts.settings.lease_ms / 1000)
         self.listen_address: HostPort = ("", 0)
         """Where this node serves clients."""
-        self.loss = Loss.NONE
-        """What the next registration reports."""
+        self._run = run
+        self._reports: list[asyncio.Future[None]] = []
+        """Who waits until a loss is in the image, oldest first."""
+        self._is_registering = True
+        """The first registration is the start's, and covers whatever happens before it."""
+        self._is_stopped = False
+        self._stores_run = False
         self._me = parts.me
         self._settings = parts.settings
         self._clock = parts.clock
@@ -63,47 +68,79 @@ class Registration:
         """The client addresses in the last registration."""
 
     async def register(self) -> None:
-        """Register this incarnation. Retries while there is no controller.
+        """Register, and again if that is outdated by then. Retries while there is no controller.
 
         Raises RemovedFromCluster.
         """
+        self._is_registering = True
+        try:
+            while True:
+                await self._register_once()
+                if self._stores_run:
+                    await self._run.store()
+                if self.session.incarnation >= 0 and not self._run.loss and self._known_at == self._addresses():
+                    return
+        finally:
+            self._is_registering = False
+
+    async def _register_once(self) -> None:
         reported = ""
         while True:
+            addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
             try:
-                addresses, asked_s, loss = self._addresses(), self._clock.monotonic(), self.loss
                 self._me.incarnation = await self._lifecycle.unless_failed(
-                    self._proposer.propose(self._command(addresses, loss))
+                    self._proposer.propose(self._command(addresses))
                 )
+                break
             except NodeRemoved:
                 # the others may still need its vote, so wait until a controller expels it
                 await self._lifecycle.unless_failed(asyncio.get_running_loop().create_future())
-            except (NoController, ProposalUncertain, ProposalRefused) as error:
-                if self._proposer.log.is_alone:
+            except (NoController, ProposalUncertain, ProposalRefused, TooManyProposals) as error:
+                if self._proposer.log.is_alone and self._known_at is None:
                     raise
                 if str(error) != reported:
                     reported = str(error)
                     logger.warning("this node isn't registered yet, retrying: %s", reported)
                 await asyncio.sleep(REGISTER_RETRY_S)
-            else:
-                self._known_at = addresses
-                if self.loss == loss:
-                    self.loss = Loss.NONE
-                self.session.registered(self._me.incarnation, asked_s)
-                return
+        self._known_at = addresses
+        self.session.registered(self._me.incarnation, asked_s)
+        covered, self._reports = self._reports[:report_count], self._reports[report_count:]
+        if not self._reports:
+            self._run.loss = Loss.NONE
+        for report in covered:
+            if not report.done():
+                report.set_result(None)
+
+    async def store_run(self) -> None:
+        """Store the id of this run as soon as it is registered, because the node isn't alone any more."""
+        self._stores_run = True
+        if self._known_at is not None:
+            await self._run.store()
 
     def renew(self) -> None:
-        """Register again in the background."""
-        if self._lifecycle.is_stopping or self._me.node_id in self._image.removed_nodes:
+        """Register again in the background, unless that is under way."""
+        if self._is_registering or self._is_stopped or self._lifecycle.is_stopping:
             return
-        if self._renewing is None or self._renewing.done():
-            self._renewing = asyncio.get_running_loop().create_task(self.register(), name="registering again")
+        if self._me.node_id not in self._image.removed_nodes:
+            self._is_registering = True
+            self._renewing = asyncio.get_running_loop().create_task(self._renew(), name="registering again")
+
+    async def _renew(self) -> None:
+        try:
+            await self.register()
+        except Exception as error:
+            if self._lifecycle.failure is None and not self._lifecycle.is_stopping:
+                logger.exception("this node can't register again")
+                self._lifecycle.fail(error)
 
     async def report_loss(self) -> None:
-        """Return once the image knows that this node may have lost records. A node that is stopping waits for ever."""
-        self.loss = max(self.loss, Loss.ANY)
-        while self.loss:
-            self.renew()
-            await asyncio.sleep(LOSS_POLL_S)
+        """Return once a registration that began after this call is in the image. See `Cluster.report_loss`."""
+        self._run.lose_records()
+        if self._is_stopped:
+            raise asyncio.CancelledError
+        self._reports.append(report := asyncio.get_running_loop().create_future())
+        self.renew()
+        await report
 
     def renew_if_moved(self) -> None:
         """Register again if this node's client address has changed."""
@@ -112,8 +149,9 @@ class Registration:
 
     def follow(self, index: int, command: Any, result: Any) -> None:
         """Notice when the cluster declares this node dead."""
-        is_mine = isinstance(command, EndSession) and command.node_id == self._me.node_id
-        if is_mine and self.session.ended(command.incarnation) and not self._lifecycle.is_stopping:
+        if self._lifecycle.is_stopping or not isinstance(command, EndSession) or command.node_id != self._me.node_id:
+            return
+        if self.session.ended(command.incarnation):
             logger.warning("the cluster declared this node dead: registering again")
             self.renew()
 
@@ -145,6 +183,9 @@ class Registration:
 
     async def stop(self) -> None:
         """Stop renewing."""
+        self._is_stopped = True
+        for report in self._reports:
+            report.cancel()
         if self._renewing is not None:
             self._renewing.cancel()
             await asyncio.wait([self._renewing])
@@ -159,13 +200,15 @@ class Registration:
             addresses[NETWORK_ADDRESS] = reached_at
         return addresses
 
-    def _command(self, addresses: dict[str, HostPort], loss: Loss) -> RegisterNode:
+    def _command(self, addresses: dict[str, HostPort]) -> RegisterNode:
         return RegisterNode(
             node_id=self._me.node_id,
             rack=self._settings.broker_rack,
             listeners=[CommandListener(name=name, host=host, port=port) for name, (host, port) in addresses.items()],
             software_version=walrusmq.__version__,
-            loss=loss,
+            run_id=self._run.id,
+            previous_run_id=self._run.previous_id,
+            loss=self._run.loss,
         )
 
 

@@ -87,9 +87,7 @@ class Loss(IntEnum):
     UNSYNCED = 1
     """What wasn't synced: the machine may have lost power."""
     ANY = 2
-    """A disk was replaced, a log is damaged, or a sync has failed."""
-    RESTORED = 3
-    """The folder is a copy. If all others are too, clients may have seen offsets that no node knows."""
+    """A disk was replaced, the folder is a copy, a log is damaged, or a sync has failed."""
 
 
 class ResourceType(IntEnum):

@@ -14,7 +14,7 @@ from walrusmq.segments.segment import OpenSegment, SealedSegment
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
 """These raise the epoch even if the leader stays, so that clients notice that the data beyond the seal is gone."""
 
-NO_LOSSES = (0, 0, 0)
+NO_LOSSES = (0, 0)
 Address = tuple[str, int]
 
 

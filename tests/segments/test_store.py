@@ -97,7 +97,7 @@ async def test_after_a_clean_stop_a_start_reads_no_log(tmp_path: Path) -> None:
     files.reads = 0
     store = a_store(tmp_path, files)
     partitions = [a_partition(store, config=NEVER, index=index) for index in range(50)]
-    assert files.reads == 2, "the marker, and the folder's last use"
+    assert files.reads == 3, "the marker, and twice the folder's last use"
     assert all(p.recovery is not None and p.recovery.was_clean and p.log_end_offset == 1 for p in partitions)
     assert not (tmp_path / "segments.clean").exists()
     for partition in partitions:

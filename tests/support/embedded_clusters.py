@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -56,6 +56,13 @@ async def three_nodes(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, N
         three = await start("3", join=join)
         await until(lambda: all(voters(node) == {1, 2, 3} and is_settled(node) for node in (one, two, three)))
         yield one, two, three
+
+
+def again(node: Node, *, files: Any = None, **given: Any) -> AbstractAsyncContextManager[Node]:
+    """Run a stopped node again, with its folder and at its internal address."""
+    assert node.internal_address is not None
+    address = "{}:{}".format(*node.internal_address)
+    return running_node(Path(node.settings.data_dir), files=files, internal_listen=address, **given)
 
 
 def leading(nodes: Sequence[Node], topic: str, partition: int = 0) -> Node:

@@ -11,6 +11,7 @@ from pathlib import Path
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.segments.folder_use import note_use
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.sealing import seal
@@ -56,6 +57,7 @@ def a_store(folder: Path, files: Files | None = None, clock: StillClock | None =
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
     store.start()
+    note_use(store.files, store.folder)
     return store
 
 
