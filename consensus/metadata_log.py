@@ -108,6 +108,7 @@ class MetadataLog:
         self._slicer = slicer or TimeSlicer(monotonic)
         self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
         self._inbox: list[Message] = []
+        self._crashed_leader = NOBODY
         self._queue = PersistQueue()
         self._persisting: asyncio.Future[None] | None = None
         self._persisted: PersistBatch
@@ -257,6 +258,11 @@ class MetadataLog:
             self._inbox.append(message)
             self._wake.set()
 
+    def leader_has_crashed(self, node_id: int) -> None:
+        """Begin an election now if this node was the leader, because its process is gone."""
+        self._crashed_leader = node_id
+        self._wake.set()
+
     async def change_members(self, change: Change) -> None:
         """Change the members, and wait until the change is committed. Only the leader can do this.
 
@@ -361,6 +367,9 @@ class MetadataLog:
             self._take_back_persisted(now_s)
             for message in self._take_inbox():
                 self.core.step(message, now_s)
+            if self._crashed_leader != NOBODY:  # after its last messages
+                self.core.leader_has_crashed(self._crashed_leader, now_s)
+                self._crashed_leader = NOBODY
             self.core.tick(now_s)
             self._take_proposals()
             self._pump(now_s)

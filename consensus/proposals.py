@@ -58,6 +58,7 @@ class Proposals:
         self._undecided: dict[int, _Undecided] = {}
         self._outcomes: OrderedDict[int, _Outcome] = OrderedDict()
         self._decided_index = 0
+        self._decided_term = 0
         self._remembering = 0
 
     def __bool__(self) -> bool:
@@ -101,7 +102,9 @@ class Proposals:
         """Report the outcome of the entry at this place to ``answer``, at once if it is known."""
         index, term = place
         undecided = _Undecided(term, answer, until_s, self._undecided.get(index))
-        if index > self._decided_index:
+        if index > self._decided_index and term < self._decided_term:
+            fail(answer, _superseded())
+        elif index > self._decided_index:
             self._undecided[index] = undecided
         elif index in self._outcomes:
             known = self._outcomes[index]
@@ -127,6 +130,9 @@ class Proposals:
         while undecided is not None:
             _resolve(undecided, term, result, refusal)
             undecided = undecided.other
+        if term > self._decided_term:  # terms never fall along the log
+            self._decided_term = term
+            self._fail(lambda at, later: later.term < term, _superseded)
         if self._remembering:
             self._outcomes[index] = _Outcome(term, result, refusal)
             if len(self._outcomes) > MAX_REMEMBERED_OUTCOMES:
@@ -160,6 +166,10 @@ class Proposals:
                 del self._undecided[index]
             else:
                 self._undecided[index] = kept
+
+
+def _superseded() -> ProposalRefused:
+    return ProposalRefused("the controller was replaced before the command was committed: it had no effect")
 
 
 def _resolve(undecided: _Undecided, term: int, result: Any, refusal: KafkaError | None) -> None:

@@ -1,4 +1,4 @@
-"""The controller's side of sessions: it answers heartbeats, and declares silent nodes dead."""
+"""The controller's side of sessions: it answers heartbeats, and declares silent or crashed nodes dead."""
 
 from __future__ import annotations
 
@@ -76,8 +76,22 @@ class Controller:
         for waiting in self._watch.confirmed(core.quorum_confirmed_s):
             _answer(waiting.answer_to, NodeHeartbeatResponse(controller_id=self._me.node_id, term=core.term))
         for dead in self._watch.tick(now_s):
-            self._tasks.run(self._end_session(dead), f"ending the session of node {dead.node_id}")
+            self._declare_dead(dead, "its heartbeats have stopped")
         return True
+
+    @property
+    def is_active(self) -> bool:
+        """Whether this node is the controller, and ready."""
+        return self._watch.is_controlling
+
+    def has_crashed(self, node_id: int, incarnation: int) -> None:
+        """End this incarnation's session without waiting for its lease."""
+        if (dead := self._watch.crashed(node_id, incarnation)) is not None:
+            self._declare_dead(dead, "its process is gone")
+
+    def has_no_lease(self, node_id: int) -> bool:
+        """Whether it is certain that the node accepts no records, even if it runs. Only the controller can know."""
+        return self._watch.has_expired(node_id, self._clock.monotonic())
 
     def heard_ms_ago(self) -> dict[int, int]:
         """The time since each node's last heartbeat. Empty unless this node is the controller."""
@@ -100,8 +114,11 @@ class Controller:
             term=self._proposer.log.term,
         )
 
+    def _declare_dead(self, dead: Dead, why: str) -> None:
+        logger.warning("declaring node %d dead: %s", dead.node_id, why)
+        self._tasks.run(self._end_session(dead), f"ending the session of node {dead.node_id}")
+
     async def _end_session(self, dead: Dead) -> None:
-        logger.warning("declaring node %d dead: its heartbeats have stopped", dead.node_id)
         try:
             await self._proposer.propose(EndSession(node_id=dead.node_id, incarnation=dead.incarnation))
         except StaleIncarnation:

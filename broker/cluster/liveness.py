@@ -1,7 +1,7 @@
 """Sessions: how long a node may believe that it is live, and when the controller declares it dead.
 
-A node never believes that it is live after the controller has declared it dead. Both sides are plain objects without a
-clock, so that the simulator can run them through any schedule.
+A node never believes that it is live after the controller has declared it dead for its silence. Both sides are plain
+objects without a clock, so that the simulator can run them through any schedule.
 """
 
 from __future__ import annotations
@@ -204,6 +204,20 @@ class SessionWatch:
                 session.is_ending = True
                 dead.append(Dead(node_id, session.incarnation))
         return dead
+
+    def crashed(self, node_id: int, incarnation: int) -> Dead | None:
+        """Like `tick`, for a node whose process seems to be gone. If it isn't, its lease may still be valid."""
+        session = self._sessions.get(node_id)
+        if self._elected_s is None or session is None or session.incarnation != incarnation or session.is_ending:
+            return None
+        session.is_ending = True
+        return Dead(node_id, incarnation)
+
+    def has_expired(self, node_id: int, now_s: float) -> bool:
+        """Whether this controller is certain that the node has no valid lease, however its session has ended."""
+        if self._elected_s is None:
+            return False
+        return now_s >= max(self._elected_s, self._heard_s.get(node_id, NEVER_S)) + self._timeout_s
 
     def not_ended(self, dead: Dead) -> None:
         """Resume a session whose EndSession was definitely refused. It expires again if the node stays silent.

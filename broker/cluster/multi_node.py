@@ -10,6 +10,7 @@ from typing import Any
 from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.broker.cluster.controller import Controller
+from walrusmq.broker.cluster.crashes import Crashes
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
@@ -33,6 +34,7 @@ from walrusmq.protocol.messages.internal.describe_node import DescribeNodeReques
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
+from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.runtime.address import Address, HostPort
 from walrusmq.runtime.tasks import Tasks
@@ -59,9 +61,12 @@ class MultiNode:
         self.handlers = PeerHandlers()
         self.applied_here = AppliedHere()
         self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
-        moved, lost = registration.renew_if_moved, self._applied_elsewhere.forget
-        self.peers = Peers(parts, self.handlers, counters, when_moved=moved, when_lost=lost)
+        self.peers = Peers(
+            parts, self.handlers, counters, when_moved=registration.renew_if_moved, when_lost=self._lost,
+            when_connected=self._connected,
+        )  # fmt: skip
         self.controller = Controller(parts)
+        self._crashes = Crashes(parts, self.peers.transport, self.controller)
         self.admission = Admission(parts)
         self.removal = Removal(parts, self.request)
         self.membership = Membership(
@@ -80,6 +85,7 @@ class MultiNode:
                 ForwardProposeRequest: self._take,
                 JoinClusterRequest: self._admit,
                 NodeHeartbeatRequest: self.controller.heartbeat,
+                ProbeNodeRequest: self._crashes.answer,
                 RemoveNodeRequest: self.removal.answer,
             }
         )
@@ -105,6 +111,7 @@ class MultiNode:
 
     async def stop(self) -> None:
         """Close everything."""
+        await self._crashes.stop()
         await self._heartbeats.stop()
         await self._tasks.end()
         if self._is_started:
@@ -126,7 +133,16 @@ class MultiNode:
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)
             self.removal.on_change()
+        self._crashes.look()
         self.applied_here.on_change(log.applied_index)
+
+    def _connected(self, node_id: int) -> None:
+        self._crashes.connected(node_id)
+
+    def _lost(self, node_id: int) -> None:
+        self._applied_elsewhere.forget(node_id)
+        if self._is_started:
+            self._crashes.look()
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""

@@ -47,6 +47,7 @@ class Peers:
     def __init__(
         self, parts: NodeParts, handlers: PeerHandlers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
+        when_connected: Callable[[int], None],
     ) -> None:  # fmt: skip
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
         self._me = parts.me
@@ -56,6 +57,7 @@ class Peers:
         self._handlers = handlers
         self._when_moved = when_moved
         self._when_lost = when_lost
+        self._when_connected = when_connected
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
         """The address of another machine. The route to it determines this node's advertised address."""
@@ -209,7 +211,8 @@ class Peers:
         return registered is None or registered.is_live
 
     def peer_up(self, peer: Peer) -> None:
-        """Do nothing: senders retry by themselves."""
+        """Report that the peer is connected."""
+        self._when_connected(peer.node_id)
 
     def peer_down(self, node_id: int) -> None:
         """Report that the peer may be down."""

@@ -145,8 +145,12 @@ class Leadership:
             return
         if not response.is_success:
             look_at = self._node.log.common_index(response.hint_index, response.hint_term)
-            progress.refused(response.index, look_at)
+            if progress.has_forgotten(response.index, response.round):
+                progress.start_over(look_at)
+            else:
+                progress.refused(response.index, look_at)
         elif progress.matched(response.index):
+            progress.matched_round = self.rounds.latest
             self.advance_commit(now_s)
             self._hand_over_if_ready()
         if response.round > progress.sent_round:
@@ -175,6 +179,7 @@ class Leadership:
             return
         if response.is_done:
             if progress.matched(response.last_index):
+                progress.matched_round = self.rounds.latest
                 self.advance_commit(now_s)
         elif progress.stage is Stage.SNAPSHOT and response.last_index == progress.snapshot_index:
             has_come = response.next_offset > progress.snapshot_offset

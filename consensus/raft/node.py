@@ -9,6 +9,7 @@ from typing import Any
 from walrusmq.consensus.entry import KIND_COMMAND, KIND_CONFIGURATION, Entry
 from walrusmq.consensus.raft.config import MAX_APPLIED_AT_ONCE, RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, decode_configuration, encode_configuration
+from walrusmq.consensus.raft.election_timer import ElectionTimer
 from walrusmq.consensus.raft.errors import NotLeader, RaftViolation
 from walrusmq.consensus.raft.incoming import IncomingSnapshot
 from walrusmq.consensus.raft.leadership import Leadership
@@ -61,14 +62,13 @@ class RaftNode:
         """How often this node has stood for election."""
         self.leader = NOBODY
         self.commit = snapshot.last_index
-        self._random = random
         self._configurations = [(snapshot.last_index, _configuration_in(snapshot, config))]
         self._note_configurations(log.entries(snapshot.last_index + 1, log.last_index))
         self._leadership: Leadership | None = None
         self._votes: set[int] = set()
         self._refusals: set[int] = set()
         self._leader_heard_s = float("-inf")
-        self._election_s = 0.0
+        self._timer = ElectionTimer(config, random)
         self._incoming: IncomingSnapshot | None = None
         self._saved_hard_state = hard_state
         self._synced_term = hard_state.term
@@ -81,7 +81,7 @@ class RaftNode:
         self._messages: list[Message] = []
         self._messages_after: list[Message] = []
         self._reads: list[ReadDone] = []
-        self._await_election(now_s)
+        self._timer.restart(now_s)
         self._begin_alone(now_s)
 
     @property
@@ -191,11 +191,20 @@ class RaftNode:
         """Report the time. Call this a few times in each heartbeat interval."""
         if self._leadership is not None:
             self._leadership.tick(now_s)
-        elif now_s >= self._election_s:
-            self._await_election(now_s)
+        elif now_s >= self._timer.due_s:
+            self._timer.postpone(now_s)
             self.leader = NOBODY
             if self._may_campaign():
                 self._pre_vote(now_s)
+
+    def leader_has_crashed(self, leader: int, now_s: float) -> None:
+        """Stop waiting for this leader. If that is a mistake, the voters who still hear it refuse the pre-vote."""
+        if leader != self.leader or self._leadership is not None:
+            return
+        self.leader, self._leader_heard_s = NOBODY, float("-inf")
+        voters = sorted(self.configuration.voters - {leader})
+        if self.node_id in voters:
+            self._timer.take_turns(voters.index(self.node_id), len(voters), now_s)
 
     def step(self, message: Message, now_s: float) -> None:
         """Handle a message. Messages may come in any order, repeatedly, and from anybody."""
@@ -310,13 +319,9 @@ class RaftNode:
         self.leader = leader
         self._votes.clear()
         self._refusals.clear()
-        self._await_election(now_s)
+        self._timer.restart(now_s)
         if self.configuration.voters == {self.node_id}:  # nobody else can lead: there is nobody to wait for
-            self._election_s = now_s
-
-    def _await_election(self, now_s: float) -> None:
-        minimum, maximum = self.config.election_min_s, self.config.election_max_s
-        self._election_s = now_s + minimum + (maximum - minimum) * self._random.random()
+            self._timer.due_s = now_s
 
     def _begin_alone(self, now_s: float) -> None:
         """The only voter becomes the leader without an election.
@@ -378,7 +383,7 @@ class RaftNode:
         self.leader = NOBODY
         self._votes.clear()
         self._refusals.clear()
-        self._await_election(now_s)
+        self._timer.restart(now_s)
         for voter in self.configuration.voters - {self.node_id}:
             self._messages_after.append(self._vote_request(voter, self.term, is_transfer=is_transfer))
 
@@ -394,6 +399,8 @@ class RaftNode:
         is_new_enough = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
         if request.is_pre:
             is_granted = request.term > self.term and is_new_enough and not is_protected
+            if is_granted and self._timer.has_turns(now_s):
+                is_granted = self._gives_way(request, now_s)
             self.send(self._vote_response(request, is_granted, request.term if is_granted else self.term))
             return
         if request.term > self.term:
@@ -403,8 +410,17 @@ class RaftNode:
         is_granted = request.term == self.term and self.vote in (NOBODY, request.sender) and is_new_enough
         if is_granted:
             self.vote = request.sender
-            self._await_election(now_s)
+            self._timer.restart(now_s)
         self._messages_after.append(self._vote_response(request, is_granted, self.term))
+
+    def _gives_way(self, request: VoteRequest, now_s: float) -> bool:
+        """While voters take turns, two may still ask at once. The longer log goes first, and then the lower id."""
+        is_level = (request.last_term, request.last_index) == (self.log.last_term, self.log.last_index)
+        if self.role is Role.PRE_CANDIDATE and is_level and self.node_id < request.sender:
+            return False
+        self.role = Role.FOLLOWER
+        self._timer.postpone(now_s)
+        return True
 
     def _vote_response(self, request: VoteRequest, is_granted: bool, term: int) -> VoteResponse:
         return VoteResponse(
@@ -448,7 +464,7 @@ class RaftNode:
             self.follow(self.term, leader, now_s)
         self.leader = leader
         self._leader_heard_s = now_s
-        self._await_election(now_s)
+        self._timer.restart(now_s)
 
     def _append(self, request: AppendRequest) -> None:
         prev = request.prev_index

@@ -32,6 +32,7 @@ class Progress:
         "heard_s",
         "is_waiting",
         "match_index",
+        "matched_round",
         "next_index",
         "sent_commit",
         "sent_round",
@@ -44,6 +45,8 @@ class Progress:
     def __init__(self, next_index: int, now_s: float) -> None:
         self.stage = Stage.PROBE
         self.match_index = 0
+        self.matched_round = 0
+        """The leader's round when ``match_index`` last rose."""
         self.next_index = next_index
         self.is_waiting = False
         """In PROBE: a message is out, the next one waits for its answer or for the next heartbeat's."""
@@ -104,6 +107,16 @@ class Progress:
         self._enter(Stage.PROBE)
         self.next_index = max(self.match_index + 1, min(look_at + 1, prev_index))
         return True
+
+    def has_forgotten(self, prev_index: int, round_: int) -> bool:
+        """Whether this refusal is of an entry that the member had confirmed before the request was sent."""
+        return 0 < prev_index <= self.match_index and round_ > self.matched_round
+
+    def start_over(self, look_at: int) -> None:
+        """Count nothing that the member has confirmed, because it runs on an older copy of its log."""
+        self._enter(Stage.PROBE)
+        self.match_index = self.sent_commit = 0
+        self.next_index = look_at + 1
 
     def lost(self) -> None:
         """Resend, because sent entries were lost."""

@@ -109,6 +109,10 @@ class Acceptor:
 
         return AcceptorHello(self.identity, self._secret, secrets.token_bytes(NONCE_BYTES), admit)
 
+    def is_connected(self, node_id: int) -> bool:
+        """Whether the node has a connection to this one."""
+        return node_id in self._by_peer
+
     def opened(self, connection: AcceptedConnection) -> None:
         """Add a new connection, or drop one if there are too many."""
         self.connections.add(connection)

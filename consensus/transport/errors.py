@@ -25,6 +25,10 @@ class PeerUnreachable(NotSent):
     """There is no connection to the node at the moment."""
 
 
+class PortClosed(PeerUnreachable):
+    """The machine answered that nothing listens at the address."""
+
+
 class TooMuchOutstanding(NotSent):
     """Too many requests or bytes are already waiting for the node."""
 

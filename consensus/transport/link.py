@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
-from walrusmq.consensus.transport.errors import NotJoined, TransportError
+from walrusmq.consensus.transport.errors import NotJoined, PortClosed, TransportError
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import Address
 
@@ -22,6 +22,9 @@ logger = logging.getLogger("walrusmq.transport")
 STABLE_S = 1.0
 #: The failure reasons logged since the last connection. With two addresses, they may alternate.
 MAX_REASONS = 16
+#: The longest pause before a control link tries a closed port again. A node that starts there with an empty folder
+#: must hear of this cluster before it founds another.
+CLOSED_PORT_RETRY_MS = 100
 
 Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
 
@@ -93,6 +96,7 @@ class Link:
             self._wake.clear()
             address = self.next_address()
             is_announced = address == self._announced_address
+            max_wait_ms = float("inf")
             try:
                 connection = await self._dial(address, self.purpose, self.node_id)
                 self.last_address = address
@@ -101,10 +105,12 @@ class Link:
             except TransportError as error:
                 self._announced_was_tried = is_announced
                 self._log_failure(address, error)
+                if isinstance(error, PortClosed) and self.purpose is Purpose.CONTROL:
+                    max_wait_ms = CLOSED_PORT_RETRY_MS
             except Exception:
                 logger.exception("the %s connection to node %d failed", self.purpose.name.lower(), self.node_id)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._backoff.next_ms() / 1000):
+                async with asyncio.timeout(min(self._backoff.next_ms(), max_wait_ms) / 1000):
                     await self._wake.wait()
 
     def next_address(self) -> Address:

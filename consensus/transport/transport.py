@@ -18,7 +18,7 @@ from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
-from walrusmq.consensus.transport.errors import PeerUnreachable, ResponseTimedOut
+from walrusmq.consensus.transport.errors import PeerUnreachable, PortClosed, ResponseTimedOut, TransportError
 from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.link import Link
@@ -158,6 +158,24 @@ class Transport:
         """The connected nodes."""
         return [node_id for node_id in self._links if self.is_up(node_id)]
 
+    @property
+    def peers_down(self) -> list[int]:
+        """The nodes that should be connected, and aren't."""
+        return [node_id for node_id in self._links if not self.is_up(node_id)]
+
+    async def is_gone(self, node_id: int) -> bool:
+        """Whether the node's process has ended: its port refuses a connection now, and no older one is left."""
+        links = self._links.get(node_id)
+        if links is None or self.is_up(node_id):
+            return False
+        try:
+            (await self._dial(links[Purpose.CONTROL].last_address, Purpose.JOIN, NO_NODE)).abort()
+        except PortClosed:
+            return not self.is_up(node_id) and not self._acceptor.is_connected(node_id)
+        except TransportError as error:
+            logger.debug("probing node %d: %s", node_id, error)
+        return False
+
     def send(self, node_id: int, message: Message) -> bool:
         """Send a Raft message. It may get lost. Returns False if it was dropped at once."""
         connection = self._connection(node_id, purpose_of(message))
@@ -213,7 +231,8 @@ class Transport:
                 what = "hello" if connection.is_connected else "connection"
                 raise PeerUnreachable(f"the {what} took too long") from None
             if isinstance(error, OSError):
-                raise PeerUnreachable(_in_words(error)) from None
+                kind = PortClosed if isinstance(error, ConnectionRefusedError) else PeerUnreachable
+                raise kind(_in_words(error)) from None
             raise
         return connection
 

@@ -86,3 +86,14 @@ async def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.M
     assert (index, proposals.has_waiting) == (3, True)
     proposals.decided(1, 1, None, None)
     assert len(list(proposals.take_round())) == 2
+
+
+async def test_proposals_of_an_earlier_term_are_refused_once_a_later_term_is_applied() -> None:
+    proposals = Proposals()
+    early, late, current = answer(), answer(), answer()
+    proposals.await_outcome((9, 1), early, 10.0)
+    proposals.await_outcome((8, 2), current, 10.0)
+    proposals.decided(7, 2, None, None)
+    proposals.await_outcome((10, 1), late, 10.0)
+    assert [type(each.exception()) for each in (early, late)] == [ProposalRefused, ProposalRefused]
+    assert not current.done()

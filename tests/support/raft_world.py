@@ -159,12 +159,12 @@ class World:
     def set_patience(self, node_id: int, share: float) -> None:
         """Set a node's election timeout from now on, between the minimum (0) and the maximum (1)."""
         self.machines[node_id].patience.share = share
-        self.core(node_id)._await_election(self.now_s)
+        self.core(node_id)._timer.restart(self.now_s)
 
     def lose_patience(self, node_id: int) -> None:
         """Fire the node's election timeout without ticking any other node."""
         core = self.core(node_id)
-        self.now_s = max(self.now_s, core._election_s)
+        self.now_s = max(self.now_s, core._timer.due_s)
         core.tick(self.now_s)
         self._look_at(node_id)
 

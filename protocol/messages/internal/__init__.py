@@ -93,6 +93,7 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10019, "DescribeActivity", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10020, "DescribeRecordTimes", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10021, "ReadCopy", 0, LAST_VERSION, frozenset({Purpose.BULK})),
+        InternalApi(10040, "ProbeNode", 0, LAST_VERSION, frozenset({Purpose.CONTROL}), is_urgent=True),
     )
 }
 HELLO_KEY = 10000

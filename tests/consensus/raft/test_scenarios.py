@@ -13,6 +13,7 @@ commit. The methods of `Story` document the commands, and the engine is tests/su
 
 from __future__ import annotations
 
+import copy
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -76,6 +77,17 @@ class Story:
     def newcomer(self, node: str) -> None:
         """A node with an empty folder, which isn't a member yet."""
         self.world.newcomer(int(node))
+
+    def notices_crash(self, node: str, leader: str) -> None:
+        """`notices-crash 2 1`: node 2 finds that the process of node 1 is gone."""
+        self.world.core(int(node)).leader_has_crashed(int(leader), self.world.now_s)
+
+    def back_up(self, node: str) -> None:
+        self._backup = copy.deepcopy(self.world.machines[int(node)].disk)
+
+    def put_back(self, node: str) -> None:
+        """Replace the disk of a node that is down with its backup."""
+        self.world.machines[int(node)].disk = self._backup
 
     def crash(self, *nodes: str) -> None:
         """What a node hasn't synced is lost."""

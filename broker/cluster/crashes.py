@@ -1,0 +1,124 @@
+"""Notices a crashed node at once: its connections close, and its port refuses new ones.
+
+If it was the controller, the others begin an election. The controller ends its session, once one more node has found
+the same. Silence proves nothing, and is left to the timeouts.
+
+A firewall that rejects packets makes a live node look crashed. That is safe, because only shared segments are taken
+over, and they don't rely on leases. It is done once for each outage, so that such a node can stay, through relays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from walrusmq.broker.cluster.controller import Controller
+from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
+from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.consensus.transport.hello import Peer
+from walrusmq.consensus.transport.transport import Transport
+from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
+from walrusmq.runtime.tasks import Tasks
+
+logger = logging.getLogger("walrusmq.cluster")
+
+FIRST_PAUSE_S = 0.005
+"""A dying process closes its connections and its port one after the other, so the first probe may be too early."""
+MAX_PAUSE_S = 0.5
+
+
+class Crashes:
+    """Probes each node that isn't connected, for as long as this node would act on its crash."""
+
+    def __init__(self, parts: NodeParts, transport: Transport, controller: Controller) -> None:
+        self._me = parts.me
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._transport = transport
+        self._controller = controller
+        self._tasks = Tasks(logger)
+        self._probed: set[int] = set()
+        self._deposed: set[int] = set()
+        self._declared: set[int] = set()
+        """The nodes whose crash has been acted on in either way since they were last connected."""
+        self._is_stopped = False
+
+    async def stop(self) -> None:
+        """Cancel all probes."""
+        self._is_stopped = True
+        await self._tasks.end()
+
+    def connected(self, node_id: int) -> None:
+        """The node's outage is over."""
+        self._deposed.discard(node_id)
+        self._declared.discard(node_id)
+
+    def look(self) -> None:
+        """Called when a connection closes, and when the metadata log advances."""
+        if self._is_stopped:
+            return
+        for node_id in self._transport.peers_down:
+            if node_id not in self._probed and (self._would_depose(node_id) or self._would_declare(node_id)):
+                self._probed.add(node_id)
+                self._tasks.run(self._watch(node_id), f"probing node {node_id}")
+
+    async def answer(self, request: ProbeNodeRequest, peer: Peer) -> ProbeNodeResponse:
+        """Probe a node for the controller."""
+        return ProbeNodeResponse(is_gone=await self._transport.is_gone(request.node_id))
+
+    def _would_depose(self, node_id: int) -> bool:
+        return node_id == self._proposer.log.leader and node_id not in self._deposed
+
+    def _would_declare(self, node_id: int) -> bool:
+        is_able = self._controller.is_active and self._image.feature_level >= COPIES_LEVEL
+        return is_able and self._image.is_live(node_id) and node_id not in self._declared
+
+    async def _watch(self, node_id: int) -> None:
+        pause_s = FIRST_PAUSE_S
+        try:
+            while node_id in self._transport.peers_down:
+                if self._would_depose(node_id):
+                    await self._depose_if_gone(node_id)
+                elif self._would_declare(node_id):
+                    await self._declare_if_gone(node_id)
+                else:
+                    return
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, MAX_PAUSE_S)
+        finally:
+            self._probed.discard(node_id)
+
+    async def _depose_if_gone(self, node_id: int) -> None:
+        if await self._transport.is_gone(node_id):
+            self._deposed.add(node_id)
+            self._proposer.log.leader_has_crashed(node_id)
+
+    async def _declare_if_gone(self, node_id: int) -> None:
+        incarnation = self._image.nodes[node_id].incarnation  # before the probes: the node may restart after them
+        if await self._transport.is_gone(node_id) and await self._is_confirmed(node_id):
+            self._declared.add(node_id)
+            self._controller.has_crashed(node_id, incarnation)
+
+    async def _is_confirmed(self, node_id: int) -> bool:
+        """Whether one more node finds it gone, or there is no other to ask. A frozen one doesn't delay the answer."""
+        others = [each.id for each in self._image.live_nodes if each.id not in (node_id, self._me.node_id)]
+        probes = [asyncio.create_task(self._ask(other, node_id)) for other in others]
+        try:
+            for probe in asyncio.as_completed(probes):
+                if await probe:
+                    return True
+        finally:
+            for each in probes:
+                each.cancel()
+        return not others
+
+    async def _ask(self, other: int, node_id: int) -> bool:
+        request = ProbeNodeRequest(node_id=node_id)
+        try:
+            response: ProbeNodeResponse = await self._transport.request(other, request, CALL_TIMEOUT_MS)
+        except TransportError as error:
+            logger.debug("node %d couldn't probe node %d: %s", other, node_id, error)
+            return False
+        return response.is_gone
