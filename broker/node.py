@@ -411,7 +411,7 @@ class Node:
         self.cluster.image_replaced()
         if self._has_opened:
             self.take_changed_settings()
-            self.led.catch_up()
+            self.partitions.catch_up()
             if self._coordinator is not None:
                 self._coordinator.catch_up()
 

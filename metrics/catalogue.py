@@ -194,6 +194,19 @@ COMPACTION_FAILURES = Metric(
     "walrus_compaction_failures_total", Kind.COUNTER, "Failed compactions. The node retries after a minute."
 )
 
+REPAIRED_SEGMENTS = Metric(
+    "walrus_repaired_segments_total", Kind.COUNTER, "Copies of sealed segments that this node has completed."
+)
+REPAIRED_BYTES = Metric(
+    "walrus_repaired_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has copied from others."
+)
+SCRUBBED_BYTES = Metric(
+    "walrus_scrubbed_bytes_total", Kind.COUNTER, "Bytes of sealed segments that this node has reread and found intact."
+)
+DAMAGED_COPIES = Metric(
+    "walrus_damaged_copies_total", Kind.COUNTER, "Copies of sealed segments that this node found missing or damaged."
+)
+
 GROUPS = Metric("walrus_groups", Kind.GAUGE, "Consumer groups that this node coordinates.")
 GROUP_MEMBERS = Metric("walrus_group_members", Kind.GAUGE, "Members of the groups that this node coordinates.")
 GROUP_REBALANCES = Metric(

@@ -85,6 +85,10 @@ class Metrics:
     compaction_bytes: int = _value_of(catalogue.COMPACTION_BYTES)
     compactions: int = _value_of(catalogue.COMPACTIONS)
     compaction_failures: int = _value_of(catalogue.COMPACTION_FAILURES)
+    repaired_segments: int = _value_of(catalogue.REPAIRED_SEGMENTS)
+    repaired_bytes: int = _value_of(catalogue.REPAIRED_BYTES)
+    scrubbed_bytes: int = _value_of(catalogue.SCRUBBED_BYTES)
+    damaged_copies: int = _value_of(catalogue.DAMAGED_COPIES)
 
     requests: dict[int, int] = field(init=False)
     """Requests by API key; every known key is there from the start."""

@@ -6,6 +6,7 @@ metadata log records them. If it never does, they are removed as leftovers.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -13,11 +14,12 @@ from struct import Struct
 
 from walrusmq.protocol.records.header import BatchHeader
 from walrusmq.protocol.records.record_bytes import batch_keys
-from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.compaction import CompactionRules, Kept, NewestOffsets, compacted
+from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder
@@ -29,20 +31,83 @@ WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""
 
 _KIND = b"WQcc"
-_VERSION = 1
-_OFFSET = Struct("<q")
+_VERSION = 2
+_CLEANED = Struct("<qi")  # offset, leader epoch
+SECTOR_BYTES = 4096
 
 
-def read_cleaned_offset(files: Files, folder: PartitionFolder) -> int:
-    """The offset up to which the log is compacted, or 0 without a file. Raises OSError."""
+def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int) -> int:
+    """The offset up to which the log was compacted in this epoch, or else 0. Raises OSError.
+
+    In another epoch, another leader may have replaced the logs, or a restore.
+    """
     data = read_whole(files, f"{folder.path}/{CLEANED_FILE}")
     payload = unwrap(_KIND, _VERSION, data) if data else None
-    return 0 if payload is None else int(_OFFSET.unpack(payload)[0])
+    offset, epoch = (0, leader_epoch) if payload is None else _CLEANED.unpack(payload)
+    return int(offset) if epoch == leader_epoch else 0
 
 
-def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int) -> None:
+def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int, leader_epoch: int) -> None:
     """Record the offset up to which the log is compacted. Raises OSError."""
-    write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _OFFSET.pack(offset)))
+    write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _CLEANED.pack(offset, leader_epoch)))
+
+
+def salvage(
+    files: Files, folder: PartitionFolder, segment: SealedSegment, found: int, generation: int
+) -> tuple[SealedSegment, int]:
+    """Write the intact batches of the log of generation ``found`` as a new generation. Raises OSError.
+
+    Returns its metadata, and how many bytes of the old log it lacks. With a size of 0, there is no new file.
+    """
+    fd = files.open(folder.file(segment.id, LOG, found))
+    try:
+        size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
+        writer = _Writer(files, folder, replace(segment, generation=found), generation)
+        try:
+            for kept in _intact(partial(_read_readable, files, fd), size, segment):
+                writer.add(kept)
+            new = writer.finish()
+        except BaseException:
+            writer.discard()
+            raise
+    finally:
+        files.close(fd)
+    if not new.size_bytes:
+        writer.discard()
+    return new, size - new.size_bytes
+
+
+def _intact(read: Read, size: int, segment: SealedSegment) -> Iterator[Kept]:
+    place, pace = LogPlace(segment.first_offset, segment.leader_epoch), Pace()
+    position: int | None = 0
+    next_offset = segment.first_offset
+    while position is not None and position < size:
+        try:
+            for at, header in scan_in_order(read, position, size, next_offset):
+                if header.last_offset >= segment.end_offset:
+                    raise DamagedLog(at, "an offset after the segment's end")
+                pace.step()
+                yield Kept(bytes(read(header.size_bytes, at)), header, is_as_it_was=True)
+                next_offset = header.last_offset + 1
+                place = place._replace(leader_epoch=header.partition_leader_epoch)
+            return
+        except DamagedLog as damage:
+            position = next_whole_batch(read, damage.position, size, next_offset, place)
+
+
+def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
+    """A sector that the disk can't read comes as zeros."""
+    try:
+        return read_exactly(files, fd, size, position)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    if size <= SECTOR_BYTES:
+        return bytes(size)
+    end = position + size
+    return b"".join(
+        _read_readable(files, fd, min(SECTOR_BYTES, end - at), at) for at in range(position, end, SECTOR_BYTES)
+    )
 
 
 def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:
@@ -119,7 +184,9 @@ class CompactedFiles:
             size = self._files.size(fd)
             if size < segment.size_bytes:
                 raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
-            for position, header in scan_headers(partial(self._files.pread, fd), 0, segment.size_bytes):
+            # the new generation replaces all copies, so it must not take over the damage of this one
+            scan = scan_verified if len(segment.members) > 1 else scan_headers
+            for position, header in scan(partial(self._files.pread, fd), 0, segment.size_bytes):
                 self._pace.step()
                 yield header, read_exactly(self._files, fd, header.size_bytes, position)
         finally:

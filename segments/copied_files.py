@@ -1,74 +1,188 @@
-"""Whole files of a sealed segment, read on one node and written on another, part by part.
+"""A node's copy of a sealed log: read for other nodes, verified, and completed with their bytes.
 
-Files keep temporary names until they are complete and synced, so an interrupted copy has no effect. All calls are made
-on a thread, and may raise OSError.
+All calls are made on a thread, and may raise OSError.
 """
 
 from __future__ import annotations
 
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, read_exactly, write_exactly
-from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, PRODUCERS, PartitionFolder
+from walrusmq.runtime.whole_files import read_exactly, write_exactly
+from walrusmq.segments.log.damage import scan_in_order
+from walrusmq.segments.log.index_files import IndexFiles
+from walrusmq.segments.log.indexes import SegmentIndexes
+from walrusmq.segments.log.partition_folder import CHECKPOINT, OF_A_LOG, PRODUCERS, UNSYNCED, PartitionFolder
+from walrusmq.segments.segment import SealedSegment
 
 PART_BYTES = 1 << 20
-"""What is read, sent and synced at a time."""
+"""What is read, sent or verified at a time."""
+MAX_BATCH_BYTES = 1 << 28
+"""A batch is verified in memory before it is written. A header that claims more than this counts as damaged."""
 COPIED = (*OF_A_LOG, PRODUCERS)
 """A segment's files by their suffixes, the log first. All but the log can be missing."""
-
-
-class PartOutOfOrder(OSError):
-    """A part doesn't continue the existing data, so the copy must restart."""
 
 
 def read_part(files: Files, path: str, position: int, end: int | None) -> bytes:
     """The next part of a file, up to ``end`` if given. Empty past the end, or if the file doesn't exist."""
     size = PART_BYTES if end is None else min(PART_BYTES, end - position)
     try:
-        fd = files.open(path)
+        with _opened(files, path) as fd:
+            return read_exactly(files, fd, size, position)
     except FileNotFoundError:
         return b""
-    try:
-        return read_exactly(files, fd, size, position)
-    finally:
-        files.close(fd)
-
-
-def write_part(files: Files, path: str, position: int, data: bytes) -> None:
-    """Append a part to the file. The first part starts the file afresh."""
-    fd = files.open(path + UNFINISHED, create=True)
-    try:
-        if position == 0:
-            files.ftruncate(fd, 0)
-        elif files.size(fd) != position:
-            raise PartOutOfOrder(f"{path} has {files.size(fd)} bytes, not {position}")
-        write_exactly(files, fd, data, position)
-        files.fdatasync(fd)
-    finally:
-        files.close(fd)
-
-
-def begin_copy(files: Files, folder: PartitionFolder, segment_id: int, generation: int) -> None:
-    """Make the folder, and remove what an earlier copy has left."""
-    parents = folder.create(folder.file(segment_id, LOG, generation))
-    for suffix in COPIED:
-        unfinished = copied_path(folder, segment_id, generation, suffix) + UNFINISHED
-        if files.exists(unfinished):
-            files.unlink(unfinished)
-    for parent in parents:
-        files.sync_folder(parent)
-
-
-def finish_copy(files: Files, folder: PartitionFolder, segment_id: int, generation: int, written_ms: int = -1) -> None:
-    """Rename the complete files to their final names, the log last. The log gets this time, unless it is -1."""
-    if written_ms >= 0:
-        files.set_modified_ms(folder.file(segment_id, LOG, generation) + UNFINISHED, written_ms)
-    for suffix in reversed(COPIED):
-        path = copied_path(folder, segment_id, generation, suffix)
-        if suffix == LOG or files.exists(path + UNFINISHED):
-            files.replace(path + UNFINISHED, path)
-    files.sync_folder(folder.path)
 
 
 def copied_path(folder: PartitionFolder, segment_id: int, generation: int, suffix: str) -> str:
     """Where one of a segment's files is."""
     return folder.file(segment_id, suffix, generation if suffix in OF_A_LOG else 0)
+
+
+def first_offset_in(files: Files, path: str) -> int | None:
+    """The offset at which a log begins. None if it doesn't begin with an intact batch."""
+    with suppress(FileNotFoundError, DamagedLog), _opened(files, path) as fd:
+        for _, header in scan_verified(partial(files.pread, fd), 0, files.size(fd)):
+            return header.base_offset
+    return None
+
+
+def cut(files: Files, path: str, size_bytes: int) -> None:
+    """Cut a log at its seal. It keeps its time, which is the age of records without timestamps."""
+    written_ms = files.modified_ms(path)
+    with _opened(files, path) as fd:
+        files.ftruncate(fd, size_bytes)
+    files.set_modified_ms(path, written_ms)
+
+
+@contextmanager
+def _opened(files: Files, path: str, *, create: bool = False) -> Iterator[int]:
+    fd = files.open(path, create=create)
+    try:
+        yield fd
+    finally:
+        files.close(fd)
+
+
+class LogCopy:
+    """One pass over a log, from its start to its seal. Batches that the file lacks are written in their place.
+
+    Every copy is a prefix of the same log. So whatever is intact in the file stays, also after a damaged batch.
+    """
+
+    def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment) -> None:
+        self._files = files
+        self._folder = folder
+        self._segment = segment
+        self._indexes = SegmentIndexes(segment.first_offset)
+        self._next_offset = segment.first_offset
+        self._is_unsynced = False
+        self._pending = bytearray()
+        """Another node's bytes from `position` on, until they make a whole batch."""
+        self.path = folder.log_of(segment)
+        self.position = 0
+        """The file is intact up to here."""
+
+    @property
+    def is_whole(self) -> bool:
+        return self.position == self._segment.size_bytes
+
+    @property
+    def wanted_position(self) -> int:
+        """Where the bytes for `add` begin."""
+        return self.position + len(self._pending)
+
+    def begin(self) -> None:
+        """Call this before anything is added. A file that has the records of another segment is set aside."""
+        files, folder, segment = self._files, self._folder, self._segment
+        first_offset = first_offset_in(files, self.path)
+        if first_offset is not None and not segment.first_offset <= first_offset < segment.end_offset:
+            folder.set_aside_unknown(segment.id, segment.generation)
+        self._is_unsynced = files.exists(folder.file(segment.id, UNSYNCED))
+
+    def write_unverified(self, position: int, data: bytes) -> None:
+        """Store bytes that `check` must verify later."""
+        if not position and not self._files.exists(self._folder.path):
+            self._folder.create(self.path)
+        with _opened(self._files, self.path, create=not position) as fd:
+            write_exactly(self._files, fd, data, position)
+
+    def check(self) -> str | None:
+        """Verify the file's next part. Returns what is wrong at `position`, if anything is."""
+        files, begin = self._files, self.position
+        self._pending.clear()
+        try:
+            with _opened(files, self.path) as fd:
+                end = min(files.size(fd), self._segment.size_bytes)
+                damage = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
+                if self._is_unsynced:  # after a failed sync, the kernel takes these pages for written
+                    write_exactly(files, fd, read_exactly(files, fd, self.position - begin, begin), begin)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.EIO):
+                raise
+            return "the file is missing" if error.errno == errno.ENOENT else str(error)
+        if damage is None and self.position == begin and not self.is_whole:
+            return f"only {end} of its {self._segment.size_bytes} bytes are there"
+        return damage
+
+    def add(self, data: bytes) -> str | None:
+        """Take another node's bytes, and write the intact batches. Returns what is wrong after those, if anything."""
+        pending, begin = self._pending, self.position
+        pending += data
+        end = begin + len(pending)
+        damage = self._advance(lambda size, at: bytes(pending[at - begin : at - begin + size]), end, end)
+        if self.position > begin:
+            self.write_unverified(begin, bytes(pending[: self.position - begin]))
+            del pending[: self.position - begin]
+        is_cut_off = len(pending) < HEADER_BYTES or len(pending) < parse_header(pending).size_bytes <= MAX_BATCH_BYTES
+        return None if is_cut_off and end < self._segment.size_bytes else damage
+
+    def forget_added(self) -> None:
+        """Drop the bytes that make no whole batch yet, before another node is asked."""
+        self._pending.clear()
+
+    def finish(self, written_ms: int) -> None:
+        """Cut the whole log at its seal, sync it, and write its indexes. It gets this time, unless that is -1."""
+        assert self.is_whole
+        files, folder, segment = self._files, self._folder, self._segment
+        if files.size_of(self.path) != segment.size_bytes:
+            cut(files, self.path, segment.size_bytes)
+        if written_ms >= 0:
+            files.set_modified_ms(self.path, written_ms)
+        with _opened(files, self.path) as fd:
+            try:
+                files.fdatasync(fd)
+            except OSError:
+                files.close(files.open(folder.file(segment.id, UNSYNCED), create=True))
+                raise
+        index_files = IndexFiles(files, folder, segment.id, segment.generation)
+        if index_files.are_behind(self.position):
+            index_files.write(index_files.take(self._indexes, self.position, segment.end_offset))
+        for suffix in (CHECKPOINT, UNSYNCED):
+            folder.remove_file(segment.id, suffix)
+        folder.sync()
+
+    def _advance(self, read: Read, end: int, enough: int) -> str | None:
+        """Move `position` over intact batches, until it has reached ``enough``. Returns the damage that stops it."""
+        pace, segment = Pace(), self._segment
+        try:
+            for at, header in scan_in_order(read, self.position, end, self._next_offset):
+                after = at + header.size_bytes
+                if header.last_offset >= segment.end_offset:
+                    raise DamagedLog(at, f"offset {header.last_offset} in a segment that ends before it")
+                # no checksum covers a batch's offset, so only the next batch shows whether a gap before it is true
+                if header.base_offset > self._next_offset and after > end - HEADER_BYTES and end < segment.size_bytes:
+                    break
+                self._indexes.note(header.base_offset, at, header.max_timestamp)
+                self.position, self._next_offset = after, header.last_offset + 1
+                if after >= enough:
+                    break
+                pace.step()
+        except DamagedLog as damage:
+            return str(damage)
+        return None

@@ -291,7 +291,7 @@ class PartitionLog(ABC):
         self.shared.removals.add(what, work, self._config.file_delete_delay_ms)
 
     def moved(self, segment: SealedSegment) -> None:
-        """Switch reads to a sealed segment's new holders. The store removes the local files."""
+        """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
         place = place_of(self.chain.sealed, segment.id)
         if place is not None:
             self.chain.replace(place, segment)

@@ -146,6 +146,8 @@ def read_sealed(
     """
     for place in range(max(chain.at_offset(offset), 0), len(chain)):
         segment = chain.sealed[place]
+        if not segment.size_bytes:
+            continue
         if not chain.holds(segment):
             read = read_remote(segment, max(offset, segment.first_offset), max_bytes, minimum_one)
             if read == NOTHING_HERE:

@@ -18,7 +18,7 @@ from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
-from walrusmq.segments.log.sealed_log import IndexCache, SealedLog
+from walrusmq.segments.log.sealed_log import IndexCache, ReportDamage, SealedLog
 from walrusmq.segments.removals import Removals
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
@@ -81,6 +81,8 @@ class StoreResources:
         """Set by the store."""
         self.elsewhere: RemoteReader
         """Set when the node has peers."""
+        self.mender: ReportDamage | None = None
+        """Set once the node has peers and serves."""
         self.looks_for_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)
@@ -94,7 +96,14 @@ class StoreResources:
     ) -> SealedLog:
         """The log of a sealed segment; no file is touched."""
         file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
-        return SealedLog(segment, file, folder, self.files, self.index_cache, self.background, is_suspect=is_suspect)
+        return SealedLog(
+            segment, file, folder, self.files, self.index_cache, self.background, self.report_damage,
+            is_suspect=is_suspect,
+        )  # fmt: skip
+
+    def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """A sealed log is missing, short or damaged. Returns whether readers must wait, because it will be mended."""
+        return len(segment.members) > 1 if self.mender is None else self.mender(folder, segment, why)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. The commit thread has ended."""

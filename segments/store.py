@@ -13,7 +13,6 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.copied_files import begin_copy, copied_path, finish_copy, read_part, write_part
 from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
 from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker, take_marker
@@ -77,10 +76,8 @@ class SegmentStore:
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._has_lost_power = True
-        self._is_restored = False
+        self.is_restored = False
         self._found: set[str] = set()
-        self._received: set[tuple[bytes, int, int]] = set()
-        """Segments whose files other nodes have sent since the start: the cluster image may not name this node yet."""
         self._was_set_aside: set[str] = set()
         self._clean_points: Points = {}
         self._removes_until_s = float("inf")
@@ -100,7 +97,7 @@ class SegmentStore:
 
     def treat_as_restored(self) -> None:
         """Trust nothing that the last stop has recorded. No partition may be open yet. Raises OSError."""
-        self._is_restored = True
+        self.is_restored = True
         self._clean_points.clear()
         self._forget_compactions()
 
@@ -166,10 +163,10 @@ class SegmentStore:
         """Open a partition as the cluster image knows it, and recover what the last stop left. Raises OSError."""
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
-        folder = self._own_folder(topic, topic_id, index)
+        folder = self.own_folder(topic, topic_id, index)
         log = self.shared.make_log(folder, open_segment)
         producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
-        if self._is_restored and key not in self._clean_points:  # else another node has offered the segment since
+        if self.is_restored and key not in self._clean_points:  # else another node has offered the segment since
             producers.restored_offset = open_segment.first_offset
         elif is_taken_over(sealed, open_segment):
             producers.await_hand_over(self.shared.clock.now_ms())
@@ -201,14 +198,15 @@ class SegmentStore:
 
     def found_segments(self, topic: str, topic_id: bytes, index: int) -> FoundSegments:
         """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
-        folder, shared = self._own_folder(topic, topic_id, index), self.shared
-        return FoundSegments(self.files, shared.handles, folder, shared.clock.now_ms(), self.holds)
+        folder, shared = self.own_folder(topic, topic_id, index), self.shared
+        return FoundSegments(self.files, shared.handles, folder, shared.clock.now_ms(), self.holds_alone)
 
     def folder_of(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Where a partition's files are, or would be."""
         return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
 
-    def _own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
+    def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
+        """Like `folder_of`. A folder that was set aside comes back. Raises OSError."""
         folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
@@ -219,6 +217,18 @@ class SegmentStore:
     def holds(self, segment: SealedSegment) -> bool:
         """Whether the segment's files are here."""
         return self.node_id is None or self.node_id in segment.members
+
+    def holds_alone(self, segment: SealedSegment) -> bool:
+        """Whether no other node has them."""
+        return self.node_id is None or segment.members == (self.node_id,)
+
+    def note_folder(self, topic_id: bytes, index: int) -> None:
+        """The partition has a folder now."""
+        self._found.add(folder_name(topic_id, index))
+
+    def partitions_on_disk(self) -> set[PartitionKey]:
+        """On any thread: the partitions that have a folder. Raises OSError."""
+        return set(filter(None, map(parse_folder_name, self.files.listdir(self._topics_folder))))
 
     async def take_offer(
         self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
@@ -264,63 +274,6 @@ class SegmentStore:
         """When a sealed segment's file was written. Raises OSError."""
         path = self._folder(held).file(held.segment.id, LOG, held.segment.generation)
         return await self.shared.searches.run(partial(self.files.modified_ms, path))
-
-    async def read_copied(self, held: LocalSegment, suffix: str, position: int) -> bytes:
-        """The next part of one of the segment's files, for another node; empty at its end. Raises OSError."""
-        segment = held.segment
-        path = copied_path(self._folder(held), segment.id, segment.generation, suffix)
-        end = segment.size_bytes if suffix == LOG else None
-        return await self.shared.searches.run(partial(read_part, self.files, path, position, end))
-
-    async def write_copied(self, held: LocalSegment, suffix: str, position: int, data: bytes) -> None:
-        """Put a part of one of the segment's files on disk. The log comes first. Raises OSError."""
-        folder, segment = self._folder(held), held.segment
-
-        def write() -> None:
-            if suffix == LOG and not position:
-                begin_copy(self.files, folder, segment.id, segment.generation)
-            write_part(self.files, copied_path(folder, segment.id, segment.generation, suffix), position, data)
-
-        await self.background.run(write)
-        self._found.add(folder_name(held.topic_id, held.index))
-
-    async def finish_copied(self, held: LocalSegment, written_ms: int = NO_TIMESTAMP) -> None:
-        """Finish a complete copy. It takes effect once the cluster image records it. Raises OSError."""
-        self._received.add((held.topic_id, held.index, held.segment.id))
-        await self.background.run(
-            partial(finish_copy, self.files, self._folder(held), held.segment.id, held.segment.generation, written_ms)
-        )
-
-    def drop_others(self, topic: str, topic_id: bytes, index: int, first_id: int, moved: Container[int]) -> None:
-        """Drop the segments that this node no longer holds. It may have been down when that was decided.
-
-        The segments before ``first_id`` are removed. Those in ``moved`` are set aside: if the metadata is an old copy,
-        nobody else may have them.
-        """
-        if folder_name(topic_id, index) not in self._found:
-            return
-        folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
-
-        def remove() -> None:
-            ours = [each for each in folder.logs() if (topic_id, index, each[0]) not in self._received]
-            for segment_id, generation in ours:
-                if segment_id in moved and segment_id >= first_id:
-                    log_path = folder.file(segment_id, LOG, generation)
-                    kept_path = folder.path_aside(log_path)
-                    self.files.replace(log_path, kept_path)
-                    logger.warning("%s now belongs to another node: it is kept as %s", log_path, kept_path)
-            folder.remove_segments(each for each in ours if each[0] < first_id or each[0] in moved)
-            folder.remove_empty(segment_id for segment_id in folder.segment_ids() if segment_id < first_id)
-
-        self.background.start(f"removing old segments from {folder.path}", remove)
-
-    def drop_held(self, held: LocalSegment) -> None:
-        """A sealed segment of another node's partition is no longer part of it: its files go in the background."""
-        self.held.forget(held.key)
-        self._received.discard((held.topic_id, held.index, held.segment.id))
-        folder = self._folder(held)
-        work = partial(folder.remove_segments, [(held.segment.id, held.segment.generation)])
-        self.background.start(f"removing {folder.path}, segment {held.segment.id}", work)
 
     def remove(self, topic_id: bytes, index: int) -> None:
         """The topic was deleted: the partition is gone at once, its files go in the background."""
@@ -441,7 +394,7 @@ class SegmentStore:
         now_ms = self.shared.clock.now_ms()
         scan = LogRecovery(self.files, log, producers, sealed, now_ms, has_lost_power=self._has_lost_power)
         scan.scan()
-        log.folder.remove_leftovers(sealed, log.segment.id, self.holds)
+        log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
         recovery = scan.recovery
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
@@ -26,6 +26,16 @@ logger = logging.getLogger("walrusmq.segments")
 
 MAX_UNRECORDED = 10_000
 """The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
+
+
+def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, int]]) -> None:
+    """In each folder, set aside the logs that have records, from this segment id on. Called on the file thread."""
+    for folder, first_id in firsts:
+        try:
+            for segment_id, generation in folder.logs(first_id) if folder.is_made else ():
+                folder.set_aside_unknown(segment_id, generation)
+        except OSError as error:  # one partition's bad folder must not stop the node
+            logger.error("%s (%s) can't be checked for unknown segments: %s", folder.path, folder.topic, error)
 
 
 class FoundSegments:
@@ -116,10 +126,7 @@ class FoundSegments:
                 continue
             header = self._first_batch(segment_id, generations[0])
             if header is not None and header.base_offset >= log_start_offset:
-                path = self._folder.file(segment_id, LOG, generations[0])
-                kept_path = self._folder.path_aside(path)
-                self._files.replace(path, kept_path)
-                logger.error("the metadata doesn't know %s (%s): it is kept as %s", path, self._folder.topic, kept_path)
+                self._folder.set_aside_unknown(segment_id, generations[0])
 
     def _first_batch(self, segment_id: int, generation: int) -> BatchHeader | None:
         fd = self._files.open(self._folder.file(segment_id, LOG, generation))

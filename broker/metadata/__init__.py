@@ -7,5 +7,6 @@
   ``feature_levels`` raises the level once all nodes support it.
 - These decide which command to propose: ``topics`` and ``topic_ids``, ``config_changes``, ``producer_ids``,
   ``placement`` (which node leads a new partition or the next segment), ``members`` (which nodes write it),
-  ``balance`` (which partitions move), and ``floors`` (where a restored node continues).
+  ``holders`` (which nodes keep a sealed one), ``balance`` (which partitions move), and ``floors`` (where a restored
+  node continues).
 """

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
-from walrusmq.segments.segment import SealedSegment
 
 #: A partition lives on one node.
 MAX_REPLICAS = 1
@@ -96,20 +95,6 @@ def is_compacted(topic: TopicImage, settings: Settings) -> bool:
 
 def _takers(image: ClusterImage) -> list[int]:
     return [node.id for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
-
-
-def takers_of_segment(
-    image: ClusterImage, topic: TopicImage, partition: PartitionImage, segment: SealedSegment
-) -> list[int]:
-    """The live nodes that could receive a sealed segment, best first.
-
-    They take turns, segment by segment. A compacted topic's segments go only to its leader, which needs them all.
-    """
-    ring = [node.id for node in image.live_nodes if node.id not in segment.members]
-    if COMPACT in topic.configs.get("cleanup.policy", ""):
-        return [node_id for node_id in ring if node_id == partition.open.leader]
-    start = segment.id % len(ring) if ring else 0
-    return ring[start:] + ring[:start]
 
 
 def _live_ring(image: ClusterImage) -> list[int]:

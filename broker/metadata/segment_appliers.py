@@ -131,6 +131,9 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
     if compacted is None:
         image.sealed_segment_count -= 1
         return None
+    if image.feature_level >= COPIES_LEVEL:  # no other holder has confirmed the new log
+        writer = command.written_by if command.written_by >= 0 else partition.open.leader
+        compacted = replace(compacted, members=image.share([writer]))
     return _changed_segment(image, partition, place, compacted)
 
 

@@ -22,6 +22,7 @@ from walrusmq.broker.metadata.commands import (
     ResourceType,
     RolloverSegment,
     SetConfigs,
+    SetHolders,
 )
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
@@ -256,7 +257,7 @@ class LivePicture:
     def _follow(self, index: int, command: Any, result: Any) -> None:
         """Note what an applied command changes in the picture."""
         match command:
-            case RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment():
+            case RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders():
                 if command.partition < MAX_PARTITIONS_OF_TOPIC:
                     self._touched.setdefault(command.topic_id, set()).add(command.partition)
             case CreateTopic() | DeleteTopic() | CreatePartitions():

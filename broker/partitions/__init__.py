@@ -4,8 +4,10 @@
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
   The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
   ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
-- ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once ``colocation`` has brought all
-  segments of a partition to its leader. ``epoch_ends`` tells consumers where a leader epoch ended.
-- ``remote_reads`` reads other nodes' segments, ``segment_copies`` copies segments, and ``peer_requests`` answers.
+- ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once the leader has all segments.
+  ``epoch_ends`` tells consumers where a leader epoch ended.
+- ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
+- ``sealed_copies`` builds what looks after sealed segments. The ``reconciler`` repairs and moves them through
+  ``holder_changes``. The ``inventory`` and the ``scrubber`` check this node's copies, and report to ``mending``.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 """

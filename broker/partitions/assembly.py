@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import logging
-from functools import cached_property
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.partitions.cleaner import Cleaner
-from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.hand_overs import HandOvers
@@ -32,7 +30,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.decommission import Decommission
-    from walrusmq.broker.partitions.segment_copies import SegmentCopies
+    from walrusmq.broker.partitions.sealed_copies import SealedCopies
     from walrusmq.segments.folder_use import Restored
 
 logger = logging.getLogger("walrusmq.node")
@@ -51,15 +49,13 @@ class PartitionManager:
         store.appends.look_for_earlier = earlier.look_for
         self.hand_overs = HandOvers(cluster.request, earlier)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
-        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request)
-        self._colocation = Colocation(me, settings, image, slicer, lambda: self._copies)
-        self.requested_rollovers = RequestedRollovers(
-            me, image, proposer, self.led, self.rollovers, self._colocation, cluster.request
-        )
+        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request, image.is_live)
+        self._sealed: SealedCopies | None = None
+        self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.request)
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
-        self.cleaner = Cleaner(settings, clock, image, proposer, store, self.led, metrics)
+        self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
         self._decommission: Decommission | None = None
         cluster.register_handlers(self._peer_handlers)
 
@@ -92,8 +88,11 @@ class PartitionManager:
         self._parts.image.subscribe(self.leases.follow)
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
-        """Start the periodic checks."""
-        for work in (self._monitor, self._rebalancing, self.cleaner, self._colocation):
+        """Start the periodic checks, and the care of sealed segments once there are other nodes."""
+        self._parts.image.subscribe(self._start_sealed)
+        opened.push_async_callback(self._stop_sealed)
+        self._start_sealed()
+        for work in (self._monitor, self._rebalancing, self.cleaner):
             work.start()
             opened.push_async_callback(work.stop)
 
@@ -102,18 +101,37 @@ class PartitionManager:
         from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
 
         slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
-        await move_active_partitions(self.led, self.rollovers, self._colocation, self._store, slicer, now_ms)
+        await move_active_partitions(self.led, self.rollovers, self._store, slicer, now_ms)
 
     async def holdings(self) -> tuple[int, int]:
         """Count the entries and bytes that this node holds."""
         return await holdings(self._parts.image, self.led, self._parts.slicer)
 
-    @cached_property
-    def _copies(self) -> SegmentCopies:
-        from walrusmq.broker.partitions.segment_copies import SegmentCopies
+    def catch_up(self) -> None:
+        """Catch up after a snapshot has replaced the image."""
+        self.led.catch_up()
+        self._start_sealed()
+        if self._sealed is not None:
+            self._sealed.catch_up()
 
-        parts = self._parts
-        return SegmentCopies(parts.image, parts.proposer, self._store, parts.settings, self._cluster.request)
+    @property
+    def sealed(self) -> SealedCopies:
+        """The parts that look after sealed segments."""
+        if self._sealed is None:
+            from walrusmq.broker.partitions.sealed_copies import SealedCopies
+
+            self._sealed = SealedCopies(self._parts, self._store, self._cluster.request, self.led.log_config)
+        return self._sealed
+
+    def _start_sealed(self, *_: object) -> None:
+        image = self._parts.image
+        if len(image.nodes) > 1 or image.removed_nodes:
+            self.sealed.start()
+
+    async def _stop_sealed(self) -> None:
+        self._parts.image.unsubscribe(self._start_sealed)
+        if self._sealed is not None:
+            await self._sealed.stop()
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
         from walrusmq.broker.partitions.decommission import Decommission
@@ -123,14 +141,14 @@ class PartitionManager:
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         parts = self._parts
-        decommission = Decommission(parts.me, parts.image, self.led, self.rollovers, self._copies, parts.slicer)
+        decommission = Decommission(parts.me, parts.image, self.led, self.rollovers, parts.proposer, parts.slicer)
         self._decommission = decommission
 
         def is_leaving() -> bool:
             return decommission.is_wanted or parts.lifecycle.is_stopping
 
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
-        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers()}
+        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
         copy_reads = CopyReads(self._store, self._cluster.request)
         return {**handlers, EmptyNodeRequest: decommission.answer, ReadCopyRequest: copy_reads.answer}
 

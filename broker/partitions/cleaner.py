@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.errors import KafkaError
@@ -13,8 +13,8 @@ from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.compaction_rounds import CompactionRounds
+    from walrusmq.broker.partitions.holder_changes import HolderChanges
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.settings import Settings
     from walrusmq.metrics import Metrics
@@ -41,7 +41,7 @@ class Cleaner:
         settings: Settings,
         clock: Clock,
         image: ClusterImage,
-        proposer: Proposer,
+        changes: Callable[[], HolderChanges],
         store: SegmentStore,
         led: LedPartitions,
         metrics: Metrics,
@@ -49,7 +49,7 @@ class Cleaner:
         self._settings = settings
         self._clock = clock
         self._image = image
-        self._proposer = proposer
+        self._changes = changes
         self._store = store
         self._led = led
         self._metrics = metrics
@@ -102,9 +102,10 @@ class Cleaner:
                 yield partition, rules
 
     def _is_whole(self, partition: Partition) -> bool:
-        """Whether all sealed segments are here. If not, other nodes send theirs (see `colocation`)."""
-        elsewhere = [segment for segment in partition.chain.sealed if not self._store.holds(segment)]
-        down = {node for segment in elsewhere for node in segment.members if not self._image.is_live(node)}
+        """Whether all sealed segments are here. If not, the reconciler brings them."""
+        elsewhere = [each for each in partition.chain.sealed if each.size_bytes and not self._store.holds(each)]
+        unreadable = [segment for segment in elsewhere if not any(map(self._image.is_live, segment.members))]
+        down = {node for segment in unreadable for node in segment.members}
         if not down:
             self._waiting.discard(partition)
         elif partition not in self._waiting:
@@ -131,7 +132,7 @@ class Cleaner:
         if self._rounds is None:
             from walrusmq.broker.partitions.compaction_rounds import CompactionRounds
 
-            self._rounds = CompactionRounds(self._clock, self._proposer, self._store, self._metrics)
+            self._rounds = CompactionRounds(self._clock, self._image, self._changes(), self._store, self._metrics)
         return self._rounds
 
     async def _tried(self, partition: Partition, work: Awaitable[T]) -> T | None:

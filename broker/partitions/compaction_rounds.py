@@ -1,6 +1,7 @@
 """Compaction rounds for a partition: decides when one is due, and runs it on a background thread.
 
-Each rewritten segment takes effect once the metadata log records it, so a round can be interrupted at any moment.
+Other holders copy each rewritten segment. It takes effect once the metadata log records it, so
+a round can be interrupted at any moment.
 """
 
 from __future__ import annotations
@@ -11,11 +12,15 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from walrusmq.broker.metadata.commands import CompactSegment
-from walrusmq.broker.metadata.image import StaleCompaction
-from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.metadata.commands import Confirmation
+from walrusmq.broker.metadata.holders import wanted_holders
+from walrusmq.broker.metadata.image import ClusterImage, StaleCompaction, StaleMove
+from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.partitions.holder_changes import Answers, HolderChanges, refusals
+from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
 from walrusmq.metrics import Metrics
-from walrusmq.protocol.errors import UnknownTopicId
+from walrusmq.protocol.errors import NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
@@ -54,7 +59,8 @@ class _SegmentsGone(Exception):
 class _WhileLed(Pace):
     """Ends a round when its partition leaves this node.
 
-    The next leader reuses the round's generation numbers. If the partition comes back, those files hold live records.
+    Before `COPIES_LEVEL`, the next leader reuses the round's generation numbers. If the partition comes back, those
+    files hold live records.
     """
 
     def __init__(self, pace: Pace, partition: Partition) -> None:
@@ -71,15 +77,18 @@ class _WhileLed(Pace):
 class CompactionRounds:
     """Each call may raise KafkaError, OSError, DamagedLog, and WorkStopped once `stop` was called."""
 
-    def __init__(self, clock: Clock, proposer: Proposer, store: SegmentStore, metrics: Metrics) -> None:
+    def __init__(
+        self, clock: Clock, image: ClusterImage, changes: HolderChanges, store: SegmentStore, metrics: Metrics
+    ) -> None:
         self._clock = clock
-        self._proposer = proposer
+        self._image = image
+        self._changes = changes
         self._store = store
         self._metrics = metrics
         self._background = Background("walrus-cleaner")
         self._pace = Pace()
-        self._cleaned_offsets: dict[Partition, int] = {}
-        self._generations: dict[tuple[Partition, int], int] = {}
+        self._cleaned_offsets: dict[Partition, tuple[int, int]] = {}
+        """With the leader epoch in which it was reached."""
 
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
@@ -89,17 +98,17 @@ class CompactionRounds:
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
         self._cleaned_offsets = {each: offset for each, offset in self._cleaned_offsets.items() if not each.is_gone}
-        self._generations = {key: last for key, last in self._generations.items() if not key[0].is_gone}
 
     async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
         """The round that is due for a partition, if any."""
-        if not partition.chain.sealed:
+        if not partition.chain.sealed or partition.is_gone or len(self._image.live_nodes) < self._needed(partition):
             return None
         folder, now_ms = partition.log.folder, self._clock.now_ms()
-        cleaned_offset = self._cleaned_offsets.get(partition)
-        if cleaned_offset is None:
-            cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder))
-            self._cleaned_offsets[partition] = cleaned_offset
+        cleaned_offset, epoch = self._cleaned_offsets.get(partition, (0, None))
+        if epoch != partition.leader_epoch:
+            epoch = partition.leader_epoch
+            cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder, epoch))
+            self._cleaned_offsets[partition] = cleaned_offset, epoch
         sealed = list(partition.chain.sealed)
         if rules.min_lag_ms:
             sealed = await self._background.run(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
@@ -119,7 +128,7 @@ class CompactionRounds:
         partition = due.partition
         if partition.is_gone:
             return
-        before = list(partition.chain.sealed)
+        before, epoch = list(partition.chain.sealed), partition.leader_epoch
         began_s = self._clock.monotonic()
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
         files = self._files_of(partition, due.rules)
@@ -132,9 +141,10 @@ class CompactionRounds:
                     await self._compact(partition, files, segment, newest, may_leave=segment is not segments[-1])
         except _SegmentsGone:
             return
-        self._cleaned_offsets[partition] = cleaned_offset = max(newest.end_offset, due.cleaned_offset)
+        cleaned_offset = max(newest.end_offset, due.cleaned_offset)
+        self._cleaned_offsets[partition] = cleaned_offset, epoch
         await self._background.run(
-            partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset)
+            partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset, epoch)
         )
         old_bytes = _bytes_before(before, cleaned_offset)
         new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
@@ -177,43 +187,64 @@ class CompactionRounds:
         may_leave: bool,
     ) -> None:
         """Compact one segment. Raises _SegmentsGone."""
-        if partition.is_gone:
+        name = SegmentName(partition.topic_id, partition.index, segment.id)
+        current = find_sealed(self._image, name)
+        if partition.is_gone or current is None or current.segment.generation != segment.generation:
             raise _SegmentsGone
-        # a generation with an unknown outcome may still take effect, so its number isn't reused
-        key = partition, segment.id
-        generation = self._generations[key] = max(self._generations.get(key, 0), segment.generation) + 1
-        work = partial(files.compact, segment, newest, generation, may_leave=may_leave)
-        compacted = await self._read(partition, [segment], work)
-        if compacted is None:
-            return
+        confirmed = self._changes.own_confirmation()
         try:
-            await self._proposer.propose(
-                CompactSegment(
-                    topic_id=partition.topic_id,
-                    partition=partition.index,
-                    segment_id=segment.id,
-                    generation=generation,
-                    size_bytes=compacted.size_bytes,
-                    max_timestamp=compacted.max_timestamp,
-                    max_timestamp_offset=compacted.max_timestamp_offset,
-                    written_by=partition.log.segment.leader,
-                )
-            )
-        except (StaleCompaction, UnknownTopicId) as error:
-            await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
+            current, generation = await self._changes.begin_generation(current)
+            work = partial(files.compact, current.segment, newest, generation, may_leave=may_leave)
+            new = await self._read(partition, [current.segment], work)
+            if new is None:
+                self._changes.transfers.abandon(name, generation)
+                return
+            try:
+                await self._record(partition, current, new, confirmed)
+            except (StaleCompaction, StaleMove, UnknownTopicId):
+                await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
+                raise
+        except (StaleCompaction, StaleMove, UnknownTopicId) as error:
             raise _SegmentsGone from error
-        if partition.is_gone and not compacted.size_bytes:  # it moved meanwhile, so nothing else removes the files
-            self._store.drop_held(LocalSegment(partition.topic, partition.topic_id, partition.index, segment))
+        finally:
+            self._changes.transfers.kept_generations(name)
+
+    async def _record(self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers) -> None:
+        """Have the other wanted nodes copy a new generation, and record it. Raises KafkaError."""
+        image, changes = self._image, self._changes
+        if partition.is_gone or find_sealed(image, name_of(current)) != current:
+            raise StaleMove("the segment has changed")
+        if not new.size_bytes:
+            await changes.record(current, [], new=new)
+            return
+        wanted = wanted_holders(
+            image, image.partition(partition.topic_id, partition.index), current.segment, partition.config
+        )
+        answers |= await changes.ask(
+            current, [each for each in wanted if each not in answers and image.is_live(each)], new
+        )
+        holders = [each for each, answer in answers.items() if isinstance(answer, Confirmation)]
+        if partition.is_gone or find_sealed(image, name_of(current)) != current:
+            raise StaleMove("the segment has changed")
+        if len(holders) < self._needed(partition):
+            await changes.record(current, current.segment.members)  # so that no node keeps the new log
+            raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
+        await changes.record(current, holders, answers, new)
+
+    def _needed(self, partition: Partition) -> int:
+        """How many nodes must have a new generation before it counts."""
+        return min_insync(self._image, self._image.partition(partition.topic_id, partition.index), partition.config)
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
-        """Run work that reads these segments. Raises _SegmentsGone if it fails because one was removed or has moved."""
+        """Run work that reads these segments. Raises _SegmentsGone if it fails because one has changed or is mended."""
         try:
             return await self._background.run(work)
-        except FileNotFoundError as error:
-            here = {segment.id for segment in partition.chain.sealed if self._store.holds(segment)}
-            if all(segment.id in here for segment in segments):
-                raise
-            raise _SegmentsGone from error
+        except (FileNotFoundError, DamagedLog) as error:
+            for segment in segments:
+                current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
+                if current is None or current.segment != segment or await self._changes.transfers.is_mended(current):
+                    raise _SegmentsGone from error
+            raise
 
 
 def _dated(

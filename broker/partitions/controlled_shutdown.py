@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from walrusmq.broker.partitions.colocation import Colocation
 from walrusmq.broker.partitions.hand_overs import PASS_ON_S
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
@@ -18,13 +17,13 @@ ROLLOVERS_AT_ONCE = 50
 ROLLOVERS_S = 0.25
 """The time limit for moving partitions. The rest stay."""
 REDIRECT_S = PASS_ON_S + 0.05
-"""How long clients get to learn of the new leader. Some only learn it from the final error."""
+"""How long clients get to learn of the new leader. Some only learn it from the final error. Meanwhile the new
+leader of a partition of ``__consumer_offsets`` copies the segments that it lacks."""
 
 
 async def move_active_partitions(
     led: LedPartitions,
     rollovers: Rollovers,
-    colocation: Colocation,
     store: SegmentStore,
     slicer: TimeSlicer,
     now_ms: int,
@@ -39,9 +38,6 @@ async def move_active_partitions(
         if left_s <= 0:
             break
         await asyncio.wait([rollovers.begin(each, "drain") for each in partitions], timeout=left_s)
-    for partition in in_use:
-        if partition.config.is_reserved:
-            colocation.send_now(partition)
     await asyncio.sleep(REDIRECT_S)
 
 

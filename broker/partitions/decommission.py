@@ -1,4 +1,7 @@
-"""Hands over a leaving node's partitions and segments, for as long as the removal keeps being requested."""
+"""Marks a node as leaving, and hands over its partitions, for as long as the removal keeps being requested.
+
+The partitions' leaders move its sealed segments (see ``reconciler``).
+"""
 
 from __future__ import annotations
 
@@ -6,20 +9,18 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.placement import takers_of_segment
-from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, MarkLeaving
+from walrusmq.protocol.errors import UnsupportedVersion
 from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.runtime.tasks import end_task
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.local_segments import LocalSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
-    from walrusmq.broker.partitions.segment_copies import SegmentCopies
     from walrusmq.consensus.transport.hello import Peer
     from walrusmq.runtime.time_slicer import TimeSlicer
 
@@ -35,18 +36,17 @@ class Decommission:
     """Moves a leaving node's data to other nodes. Used on the event loop."""
 
     def __init__(
-        self, me: NodeIdentity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, copies: SegmentCopies,
+        self, me: NodeIdentity, image: ClusterImage, led: LedPartitions, rollovers: Rollovers, proposer: Proposer,
         slicer: TimeSlicer,
     ) -> None:  # fmt: skip
         self._me = me
         self._image = image
         self._led = led
         self._rollovers = rollovers
-        self._copies = copies
+        self._proposer = proposer
         self._slicer = slicer
         self._until_s = 0.0
         self._task: asyncio.Task[None] | None = None
-        self._problem: str | None = None
 
     async def stop(self) -> None:
         """Cancel the work in progress."""
@@ -58,12 +58,16 @@ class Decommission:
         return self._until_s > 0.0 and asyncio.get_running_loop().time() < self._until_s
 
     async def answer(self, request: EmptyNodeRequest, peer: Peer) -> EmptyNodeResponse:
-        """Start or continue the handover, and report what is left."""
+        """Start or continue the handover, and report what is left. Raises KafkaError."""
+        if self._image.feature_level < COPIES_LEVEL:
+            raise UnsupportedVersion("upgrade all nodes first: earlier releases can't move its segments")
+        if not self._image.nodes[self._me.node_id].is_leaving:
+            await self._proposer.propose(MarkLeaving(node_id=self._me.node_id, is_leaving=True))
         self._until_s = asyncio.get_running_loop().time() + ASKED_FOR_S
         if self._task is None or self._task.done():
             logger.info("this node is leaving the cluster: handing over its partitions and segments")
             self._task = asyncio.get_running_loop().create_task(self._run(), name="decommissioning this node")
-        left = EmptyNodeResponse(problem=self._problem)
+        left = EmptyNodeResponse()
         async for _, _, partition in self._slicer.each(list(self._image.partitions())):
             left.partitions_led += partition.open.leader == self._me.node_id
             for segment in partition.sealed:
@@ -76,10 +80,10 @@ class Decommission:
         while self.is_wanted:
             try:
                 await self._move_led()
-                await self._move_sealed()
             except Exception:
                 logger.exception("couldn't hand over this node's data; retrying")
             await asyncio.sleep(POLL_S)
+        await self._proposer.propose(MarkLeaving(node_id=self._me.node_id, is_leaving=False))
 
     async def _move_led(self) -> None:
         """Roll this node's partitions over to other nodes."""
@@ -88,28 +92,3 @@ class Decommission:
             partitions = [partition for key in keys if (partition := self._led.get(*key)) is not None]
             if partitions:
                 await asyncio.wait([self._rollovers.begin(partition, "leaving") for partition in partitions])
-
-    async def _move_sealed(self) -> None:
-        """Copy the sealed segments of all partitions that others now lead."""
-        me = self._me.node_id
-        async for topic, index, partition in self._slicer.each(list(self._image.partitions())):
-            if partition.open.leader == me:
-                continue
-            for segment in [segment for segment in partition.sealed if me in segment.members]:
-                takers = takers_of_segment(self._image, topic, partition, segment)
-                await self._move_segment(LocalSegment(topic.name, topic.id, index, segment), takers)
-                if not self.is_wanted:
-                    return
-
-    async def _move_segment(self, held: LocalSegment, takers: list[int]) -> None:
-        name = f"segment {held.segment.id} of {held.topic}-{held.index}"
-        self._problem = None if takers else f"no other live node can take {name}"
-        for taker in takers:
-            try:
-                await self._copies.move(held, self._me.node_id, taker)
-            except (KafkaError, TransportError, OSError) as error:
-                self._problem = f"node {taker} couldn't take {name}: {error}"
-                logger.warning("%s", self._problem)
-            else:
-                self._problem = None
-                return

@@ -2,6 +2,7 @@
 
 Segments may have been sealed or compacted after the metadata was saved: those are recorded. And after a restore,
 clients may have seen records that no file has. So each partition then continues after a gap, in a new leader epoch.
+A partition whose open segment is shared is left to the failover.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.folder_use import Restored
 from walrusmq.segments.segment import SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
-from walrusmq.segments.unrecorded import FoundSegments
+from walrusmq.segments.unrecorded import FoundSegments, set_aside_later_logs
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -77,18 +78,34 @@ class StartupRepair:
         if restored.metadata:
             await self._raise_floors()
         check = self._continue_after_gap if is_restored else self._check
-        for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
-            checks = [check(topic, index) for topic, index, _ in some if is_restored or self._is_suspect(topic, index)]
+        for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
+            checks = [check(topic, index) for topic, index in some if is_restored or self._is_suspect(topic, index)]
             for outcome in await asyncio.gather(*checks, return_exceptions=True):
                 if outcome is not None:
                     raise outcome
+        if len(self._image.nodes) > 1:
+            await self._set_aside_later_logs()
+
+    def _led_alone(self) -> list[tuple[TopicImage, int]]:
+        led = self._image.partitions_led_by(self._me.node_id)
+        return [(topic, index) for topic, index, partition in led if not partition.open.is_shared]
+
+    async def _set_aside_later_logs(self) -> None:
+        """Set aside the logs of segments that the metadata hasn't opened here, before their numbers are used again."""
+        store, me, firsts = self._store, self._me.node_id, []
+        for topic, index, partition in self._image.partitions():
+            opened = partition.open
+            if store.has_files(topic.id, index) and (opened.is_shared or opened.leader != me):
+                first_id = opened.id + 1 if me in opened.members else opened.id
+                firsts.append((store.own_folder(topic.name, topic.id, index), first_id))
+        await store.background.run(partial(set_aside_later_logs, firsts))
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
         """Wait for the feature level, and then begin the epochs that `run` couldn't. Raises KafkaError."""
         await self._proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
         await self._raise_floors()
-        for some in batches(list(self._image.partitions_led_by(self._me.node_id)), PARTITIONS_AT_ONCE):
-            partitions = [each for topic, index, _ in some if (each := led.get(topic.id, index)) is not None]
+        for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
+            partitions = [each for topic, index in some if (each := led.get(topic.id, index)) is not None]
             if partitions:
                 await asyncio.wait([rollovers.begin(partition, "recovery") for partition in partitions])
 

@@ -17,6 +17,7 @@ from walrusmq.broker.metadata.commands import (
     ResourceType,
     RolloverSegment,
     SetConfigs,
+    SetHolders,
 )
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
@@ -37,7 +38,6 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue, Done
-from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import OpenSegment, SealedSegment
@@ -213,11 +213,7 @@ class LedPartitions:
         partition.move_log_start(image.log_start_offset)
         known = {segment.id: segment for segment in image.sealed}
         for segment in list(partition.chain.sealed):
-            present = known.get(segment.id)
-            if present is None or present.generation != segment.generation:
-                partition.compacted(segment.id, present)
-            elif present.members != segment.members:
-                partition.moved(present)
+            self._replace_sealed(partition, segment, known.get(segment.id))
 
     def follow(self, index: int, command: Any, result: Any) -> None:
         """Update this node's files for an applied command."""
@@ -229,12 +225,14 @@ class LedPartitions:
             case DeleteTopic():
                 logger.info("deleted topic %s (partitions: %d)", result.name, len(result.partitions))
                 self._delete_topic(result)
-            case MoveLogStart():
-                self._log_start_moved(command, result)
-            case CompactSegment():
-                self._compacted(command, result)
-            case MoveSegment():
-                self._moved(command, result)
+            case MoveLogStart() if (partition := self._named_by(command)) is not None:
+                partition.move_log_start(command.log_start_offset)
+            case CompactSegment() if (partition := self._named_by(command)) is not None:
+                partition.compacted(command.segment_id, result)
+            case MoveSegment() if (partition := self._named_by(command)) is not None:
+                partition.moved(result)
+            case SetHolders() if (partition := self._named_by(command)) is not None:
+                self._replace_sealed(partition, result.old, result.new)
             case SetConfigs():
                 self._configure(command)
 
@@ -245,17 +243,6 @@ class LedPartitions:
                 continue
             if image.open.leader == self._me.node_id:
                 self._open(topic, index)
-            self._drop_others(topic, index, image)
-
-    def _drop_others(self, topic: TopicImage, index: int, image: PartitionImage) -> None:
-        """Remove segments that other nodes now hold. Keep them while no holder is live, since they may be needed."""
-        is_led = image.open.leader == self._me.node_id
-        elsewhere = [segment for segment in image.sealed if not self._store.holds(segment)]
-        if is_led and not elsewhere:
-            return  # opening it removed the outdated files
-        first = image.sealed[0] if image.sealed else image.open
-        moved = {segment.id for segment in elsewhere if any(map(self._image.is_live, segment.members))}
-        self._store.drop_others(topic.name, topic.id, index, 0 if is_led else first.id, moved)
 
     def _open(self, topic: TopicImage, index: int) -> Partition:
         image = topic.partitions[index]
@@ -303,7 +290,9 @@ class LedPartitions:
         async for partition in self._slicer.each(partitions):
             do(partition)
 
-    def _named_by(self, command: RolloverSegment | MoveLogStart | CompactSegment | MoveSegment) -> Partition | None:
+    def _named_by(
+        self, command: RolloverSegment | MoveLogStart | CompactSegment | MoveSegment | SetHolders
+    ) -> Partition | None:
         return self.by_id.get(command.topic_id, {}).get(command.partition)
 
     def _rolled_over(self, index: int, command: RolloverSegment, rolled: RolledOver) -> None:
@@ -344,28 +333,13 @@ class LedPartitions:
         self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 
-    def _log_start_moved(self, command: MoveLogStart, dropped: tuple[SealedSegment, ...]) -> None:
-        partition = self._named_by(command)
-        if partition is not None:
-            partition.move_log_start(command.log_start_offset)
-            return
-        topic = self._image.topics[command.topic_id]
-        for segment in dropped:
-            if self._store.holds(segment):
-                self._store.drop_held(LocalSegment(topic.name, topic.id, command.partition, segment))
-
-    def _compacted(self, command: CompactSegment, segment: SealedSegment | None) -> None:
-        partition = self._named_by(command)
-        if partition is not None:
-            partition.compacted(command.segment_id, segment)
-
-    def _moved(self, command: MoveSegment, segment: SealedSegment) -> None:
-        partition = self._named_by(command)
-        if partition is not None:
-            partition.moved(segment)
-        if command.source == self._me.node_id:
-            topic = self._image.topics[command.topic_id]
-            self._store.drop_held(LocalSegment(topic.name, topic.id, command.partition, segment))
+    def _replace_sealed(self, partition: Partition, old: SealedSegment, new: SealedSegment | None) -> None:
+        if new is None or new.generation != old.generation:
+            partition.compacted(old.id, new)
+        elif new != old:
+            partition.moved(new)
+        if new != old:
+            partition.notify()  # a reader may wait for a damaged copy to be mended
 
     def _configure(self, command: SetConfigs) -> None:
         topics = self._image.topics_by_name

@@ -13,8 +13,7 @@ from walrusmq.broker.partitions.hand_overs import Successor
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import CorruptMessage, InvalidRequest, KafkaError, KafkaStorageError, NotLeaderOrFollower
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
+from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,
@@ -23,10 +22,8 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 )
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
-from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.segments.append_queue import QueuedBatch
-from walrusmq.segments.copied_files import COPIED
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.segment import place_of
@@ -66,18 +63,19 @@ class PeerRequests:
             HandOverBatchesRequest: self.take_over,
             ReadSegmentRequest: self.read,
             FindTimestampRequest: self.find_timestamp,
-            CopySegmentRequest: self.take_copy,
         }
 
     async def take_offer(self, request: OfferSegmentRequest, peer: Peer) -> OfferSegmentResponse:
         """Get ready to lead a partition's next segment, or say why not."""
+        if self._led.is_starting:  # a log of that segment may be left from before a restore
+            return _refused_offer(NotLeaderOrFollower("it is starting"))
         if self._settings.node_draining:
             return _refused_offer(NotLeaderOrFollower("it is draining"))
         try:
             known = self._image.partition(request.topic_id, request.partition).open
             if request.segment_id <= known.id:
                 raise InvalidRequest(f"segment {request.segment_id} is already open or sealed")
-            self._check_room(0)
+            self._check_room()
             await self._store.take_offer(
                 self._image.topics[request.topic_id].name, request.topic_id, request.partition, request.segment_id,
                 request.first_offset, request.producers,
@@ -88,12 +86,12 @@ class PeerRequests:
             return _refused_offer(NotLeaderOrFollower(str(error)))
         return OfferSegmentResponse()
 
-    def _check_room(self, size_bytes: int) -> None:
-        """Raise NotLeaderOrFollower if this node can't accept that much data."""
+    def _check_room(self) -> None:
+        """Raise NotLeaderOrFollower if this node can't accept another segment."""
         if self._is_leaving():
             raise NotLeaderOrFollower("it is stopping, or about to leave the cluster")
         free = self._store.files.free_bytes(self._store.folder)
-        if free < ENOUGH_FREE_BYTES + size_bytes:
+        if free < ENOUGH_FREE_BYTES:
             raise NotLeaderOrFollower(f"its disk has only {free >> 20} MB left")
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
@@ -158,32 +156,6 @@ class PeerRequests:
         except (KafkaError, DamagedLog, OSError) as error:
             return FindTimestampResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
-
-    async def take_copy(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
-        """Store a part of a sealed segment that this node is receiving.
-
-        Raises CorruptMessage, InvalidRequest, KafkaStorageError, NotLeaderOrFollower, UnknownTopicOrPartition.
-        """
-        await self._has_applied(request.applied_index)
-        sealed = self._image.partition(request.topic_id, request.partition).sealed
-        place = place_of(sealed, request.segment_id)
-        if place is None or sealed[place].generation != request.generation or self._store.holds(sealed[place]):
-            raise InvalidRequest(f"segment {request.segment_id} is gone, was compacted, or is already here")
-        topic = self._image.topics[request.topic_id]
-        held = LocalSegment(topic.name, topic.id, request.partition, sealed[place])
-        try:
-            if request.is_complete:
-                await self._store.finish_copied(held, request.written_ms)
-                return CopySegmentResponse()
-            if request.file not in COPIED:
-                raise InvalidRequest(f"a segment has no file {request.file}")
-            if crc32c(request.data) != request.checksum:
-                raise CorruptMessage("part of a segment was corrupted in transit")
-            self._check_room(len(request.data))
-            await self._store.write_copied(held, request.file, request.position, request.data)
-        except OSError as error:
-            raise KafkaStorageError(str(error)) from error
-        return CopySegmentResponse()
 
     def _held(self, request: ReadSegmentRequest | FindTimestampRequest) -> LocalSegment:
         """Raises KafkaStorageError, UnknownTopicId, UnknownTopicOrPartition."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.consensus.transport.errors import TransportError
@@ -34,6 +35,8 @@ MAX_READS_PER_PARTITION = 16
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
+PATIENCE_S = 0.3
+"""How long a holder has before the next one is asked too."""
 END_OF_TIME = 2**63 - 1
 """A search for this time reads nothing."""
 RETRY_S = 0.5
@@ -58,7 +61,10 @@ class _Kept(NamedTuple):
 class RemoteReads:
     """The `RemoteReader` of a node's store. Used on the event loop."""
 
-    def __init__(self, send_request: SendRequest) -> None:
+    def __init__(self, send_request: SendRequest, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
+        self._is_live = is_live
+        self._slow: set[int] = set()
+        """The nodes that weren't the first to answer the last request that they got."""
         self._send_request = send_request
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
@@ -154,18 +160,46 @@ class RemoteReads:
             partition.notify()
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
-        """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error."""
-        why, kind = "nobody holds it", KafkaStorageError
-        for holder in holders:
-            try:
-                response = await self._send_request(holder, request, READ_TIMEOUT_MS)
-            except TransportError as error:
-                why, kind = f"node {holder}, which holds it, can't be reached: {error}", HolderUnreachable
-                continue
-            if not response.error_code:
-                return response
-            why, kind = f"node {holder}, which holds it, says: {response.error_message}", KafkaStorageError
-        raise kind(why)
+        """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error.
+
+        Damaged batches are the answer only if no holder has better ones.
+        """
+        unasked = sorted(holders, key=lambda each: (not self._is_live(each), each in self._slow))
+        asked: dict[asyncio.Task[Any], int] = {}
+        error, damaged = KafkaStorageError("nobody holds it"), None
+        try:
+            while unasked or asked:
+                if unasked:
+                    holder = unasked.pop(0)
+                    self._slow.add(holder)
+                    asked[asyncio.create_task(self._ask(holder, request), name="asking a holder")] = holder
+                patience_s = PATIENCE_S if unasked else None
+                await asyncio.wait(asked, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in asked if task.done()]:
+                    holder, outcome = asked.pop(task), task.result()
+                    if isinstance(outcome, KafkaStorageError):
+                        error = outcome
+                    elif isinstance(outcome, ReadSegmentResponse) and outcome.next_offset < 0:
+                        damaged = outcome
+                    else:
+                        self._slow.discard(holder)
+                        return outcome
+        finally:
+            for task in asked:
+                task.cancel()
+        if damaged is None:
+            raise error
+        return damaged
+
+    async def _ask(self, holder: int, request: Any) -> Any:
+        """A holder's response, or else a KafkaStorageError."""
+        try:
+            response = await self._send_request(holder, request, READ_TIMEOUT_MS)
+        except TransportError as error:
+            return HolderUnreachable(f"node {holder}, which holds it, can't be reached: {error}")
+        if response.error_code:
+            return KafkaStorageError(f"node {holder}, which holds it, says: {response.error_message}")
+        return response
 
     def _keep(self, key: Key, kept: _Kept) -> None:
         self._kept[key] = kept

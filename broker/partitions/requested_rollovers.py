@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.colocation import Colocation
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
@@ -43,14 +42,12 @@ class RequestedRollovers:
         proposer: Proposer,
         led: LedPartitions,
         rollovers: Rollovers,
-        colocation: Colocation,
         send_request: SendRequest,
     ) -> None:
         self._me = me
         self._image = image
         self._proposer = proposer
         self._led = led
-        self._colocation = colocation
         self._rollovers = rollovers
         self._send_request = send_request
 
@@ -109,5 +106,3 @@ class RequestedRollovers:
                 f"node {requested} didn't take the next segment, node {leader} leads it: the log of node"
                 f" {self._me.node_id} says why"
             )
-        if partition.config.compaction is not None:
-            self._colocation.send_now(partition)

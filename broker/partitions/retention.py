@@ -1,7 +1,7 @@
 """Retention: deletes a partition's oldest segments once they exceed ``retention.ms`` or ``retention.bytes``.
 
 It only proposes the new log start. Once that command is applied, ``segments/partition_log.py`` removes the leader's
-files, and ``segments/store.py`` those on other nodes.
+files, and the ``inventory`` those on other nodes.
 """
 
 from __future__ import annotations

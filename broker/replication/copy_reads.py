@@ -13,6 +13,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, error_for
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest, ReadCopyResponse
 from walrusmq.segments.copied_files import COPIED, copied_path, read_part
+from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.store import SegmentStore
 
 TIMEOUT_MS = 10_000
@@ -36,11 +37,17 @@ class CopyReads:
 
     async def read(self, node_id: int, log: LogName, file: str, position: int, end: int = -1) -> bytes:
         """The next part of a file on that node, or nothing at its end. Raises KafkaError, TransportError."""
-        request = ReadCopyRequest(**log._asdict(), file=file, position=position, end=end)
+        return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=file, position=position, end=end))).data
+
+    async def written_ms(self, node_id: int, log: LogName) -> int:
+        """The time of a log on that node. Raises KafkaError, TransportError."""
+        return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=0))).written_ms
+
+    async def _ask(self, node_id: int, request: ReadCopyRequest) -> ReadCopyResponse:
         response: ReadCopyResponse = await self._send_request(node_id, request, TIMEOUT_MS)
         if response.error_code:
             raise error_for(response.error_code, f"node {node_id} says: {response.error_message}")
-        return response.data
+        return response
 
     async def answer(self, request: ReadCopyRequest, peer: Peer) -> ReadCopyResponse:
         """Read a part of a file here. Raises InvalidRequest, KafkaStorageError."""
@@ -51,6 +58,10 @@ class CopyReads:
         path = copied_path(folder, request.segment_id, request.generation, request.file)
         read = partial(read_part, store.files, path, request.position, None if request.end < 0 else request.end)
         try:
+            if not request.end:
+                return ReadCopyResponse(
+                    written_ms=await store.shared.searches.run(partial(store.files.modified_ms, path))
+                )
             return ReadCopyResponse(data=await store.shared.searches.run(read))
         except OSError as error:
             raise KafkaStorageError(str(error)) from error

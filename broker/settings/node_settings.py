@@ -178,7 +178,14 @@ class Settings(TopicDefaults):
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),
         50 << 20,
-        "How fast a node copies sealed segments to others, for example before it leaves the cluster.",
+        "How fast a node copies sealed segments from others, to repair them or to take them over.",
+        is_changeable=True,
+    )
+    scrub_bytes_per_second: int = ours(
+        Integer(0, MAX_INT64),
+        2 << 20,
+        "How fast a node of a cluster rereads its sealed segments, to find damage that another copy can mend. "
+        "0 turns that off.",
         is_changeable=True,
     )
     monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")

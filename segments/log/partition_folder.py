@@ -45,13 +45,15 @@ def parse_folder_name(name: str) -> tuple[bytes, int] | None:
 class PartitionFolder:
     """Where one partition's files are. The folder is only created by the first append."""
 
-    __slots__ = ("_files", "_has_name", "_parent", "is_durable", "is_made", "path", "topic")
+    __slots__ = ("_files", "_has_name", "_parent", "index", "is_durable", "is_made", "path", "topic", "topic_id")
 
     def __init__(self, files: Files, parent: str, topic: str, topic_id: bytes, index: int) -> None:
         self._files = files
         self._parent = parent
         self._has_name = False
         self.topic = topic
+        self.topic_id = topic_id
+        self.index = index
         self.path = f"{parent}/{folder_name(topic_id, index)}"
         self.is_made = False
         """Whether there is a folder, or a first append has begun to make it."""
@@ -61,6 +63,35 @@ class PartitionFolder:
     def file(self, segment_id: int, suffix: str, generation: int = 0) -> str:
         """The path of a segment's file; one of `OF_A_LOG` belongs to a generation."""
         return f"{self.path}/{segment_id:010d}{f'-{generation}' if generation else ''}.{suffix}"
+
+    def log_of(self, segment: SealedSegment) -> str:
+        """The path of a sealed segment's log."""
+        return self.file(segment.id, LOG, segment.generation)
+
+    def sync(self) -> None:
+        """Put the names of its files on disk, and its own. Raises OSError."""
+        self._files.sync_folder(self.path)
+        self._files.sync_folder(self._parent)
+
+    def set_aside_unknown(self, segment_id: int, generation: int) -> None:
+        """Set aside a log whose records the metadata doesn't know. Raises OSError."""
+        path, kept_path = self._set_aside(segment_id, generation)
+        logger.error("the metadata doesn't know %s (%s): it is kept as %s", path, self.topic, kept_path)
+
+    def set_aside_damaged(self, segment_id: int, generation: int) -> None:
+        """Set aside a log that has unreadable parts. Raises OSError."""
+        path, kept_path = self._set_aside(segment_id, generation)
+        logger.error("%s (%s) is damaged: it is kept as %s", path, self.topic, kept_path)
+
+    def _set_aside(self, segment_id: int, generation: int) -> tuple[str, str]:
+        path = self.file(segment_id, LOG, generation)
+        kept_path = self.path_aside(path)
+        self.remove_file(segment_id, CHECKPOINT)
+        for suffix in (INDEX, TIMES):
+            self.remove_file(segment_id, suffix, generation)
+        self._files.replace(path, kept_path)
+        self._files.sync_folder(self.path)
+        return path, kept_path
 
     def path_aside(self, path: str) -> str:
         """Where one of the folder's files, or a part of it, can be set aside. Raises OSError."""
@@ -92,13 +123,25 @@ class PartitionFolder:
         evidence = f"{self.path}/{TOPIC_NAME_FILE}" if segment_id == 1 else self.file(segment_id, PRODUCERS)
         return self._files.exists(evidence)
 
-    def logs(self) -> list[tuple[int, int]]:
-        """Segment id and generation of each log that isn't empty. Raises OSError."""
+    def logs(self, first_id: int = 0) -> list[tuple[int, int]]:
+        """Segment id and generation of each log that isn't empty, from this id on. Raises OSError."""
         found = []
         for name in self._files.listdir(self.path):
             parsed = _parse_file_name(name)
-            if parsed is not None and parsed[2] == LOG and self._files.size_of(f"{self.path}/{name}"):
+            is_log = parsed is not None and parsed[2] == LOG and parsed[0] >= first_id
+            if parsed is not None and is_log and self._files.size_of(f"{self.path}/{name}"):
                 found.append(parsed[:2])
+        return found
+
+    def log_sizes(self) -> dict[int, dict[int, int]]:
+        """For each segment that has any file, the sizes of its logs by generation. Raises OSError."""
+        found: dict[int, dict[int, int]] = {}
+        with suppress(FileNotFoundError):
+            for name in self._files.listdir(self.path):
+                if (parsed := _parse_file_name(name)) is not None:
+                    sizes = found.setdefault(parsed[0], {})
+                    if parsed[2] == LOG:
+                        sizes[parsed[1]] = self._files.size_of(f"{self.path}/{name}") or 0
         return found
 
     def segment_ids(self) -> set[int]:
@@ -118,15 +161,16 @@ class PartitionFolder:
         self,
         sealed: Sequence[SealedSegment],
         open_id: int,
-        holds: Callable[[SealedSegment], bool] = lambda segment: True,
+        holds_alone: Callable[[SealedSegment], bool] = lambda segment: True,
     ) -> None:
         """Remove files of segments that aren't in the chain any more, and unfinished files. Raises OSError.
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
-        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. `holds` says
-        which segments should be on this node.
+        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. The files of
+        segments that other nodes hold, too or instead, are left to the inventory.
         """
         generations = {segment.id: segment.generation for segment in sealed}
+        shared = {segment.id for segment in sealed if not holds_alone(segment)}
         for name in self._files.listdir(self.path):
             path = f"{self.path}/{name}"
             if name.endswith(UNFINISHED):
@@ -135,14 +179,14 @@ class PartitionFolder:
             if parsed is None:
                 continue
             segment_id, generation, suffix = parsed
-            if segment_id == open_id and not generation:
+            if (segment_id == open_id and not generation) or segment_id in shared:
                 continue
             if suffix == PRODUCERS and segment_id in generations:
                 continue
             if suffix in OF_A_LOG and generations.get(segment_id) == generation:
                 continue
             if suffix == LOG and self._files.size_of(path):
-                if segment_id > open_id or not self._has_all(filter(holds, sealed)):
+                if segment_id > open_id or not self._has_all(filter(holds_alone, sealed)):
                     kept_path = self.path_aside(path)
                     self._files.replace(path, kept_path)
                     logger.error("the metadata doesn't know %s (%s): it is kept as %s", path, self.topic, kept_path)

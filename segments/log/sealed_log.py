@@ -1,7 +1,7 @@
 """The log file of a sealed segment. It is checked against its metadata on first use. Its indexes load on demand.
 
-The metadata is exact, so extra bytes in the file are ignored. A short or missing file is damaged: its intact parts
-stay readable, and reads skip the gaps.
+The metadata is exact, so extra bytes in the file are ignored. A short or missing file is damaged. In a cluster, reads
+wait until it is mended. Otherwise its intact parts stay readable, and reads skip the gaps.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
@@ -36,13 +37,19 @@ ENTRY_OVERHEAD_BYTES = 1024
 
 
 class IndexBeingRebuilt(KafkaStorageError):
-    """The segment can be read again in a moment: its index was lost and is being rebuilt from the log."""
+    """The segment can be read again in a moment: its index is being rebuilt from the log, or the log is mended."""
+
+
+ReportDamage = Callable[[PartitionFolder, SealedSegment, str], bool]
+"""See `StoreResources.report_damage`."""
 
 
 class _Rebuilt(NamedTuple):
     indexes: SegmentIndexes
     end_offset: int
     size_bytes: int
+    damage: str | None = None
+    """If set, the rebuild has stopped, and nothing was changed."""
 
 
 class SealedLog:
@@ -51,12 +58,15 @@ class SealedLog:
     __slots__ = (
         "_background",
         "_cache",
+        "_damage",
         "_files",
         "_folder",
         "_is_checked",
         "_is_rebuilding",
         "_is_suspect",
+        "_may_salvage",
         "_must_verify",
+        "_report_damage",
         "end_offset",
         "file",
         "segment",
@@ -71,6 +81,7 @@ class SealedLog:
         files: Files,
         cache: IndexCache,
         background: Background,
+        report_damage: ReportDamage,
         *,
         is_suspect: bool = False,
     ) -> None:
@@ -80,6 +91,9 @@ class SealedLog:
         self._files = files
         self._cache = cache
         self._background = background
+        self._report_damage = report_damage
+        self._damage: str | None = None
+        self._may_salvage = False
         self._must_verify = is_suspect
         self._is_checked = False
         self._is_rebuilding = False
@@ -120,6 +134,8 @@ class SealedLog:
     def _load(self) -> SegmentIndexes:
         if self._is_rebuilding:
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
+        if self._damage is not None:
+            self._wait_or_salvage(self._damage)
         if not self._is_checked:
             self._check_size()
         index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
@@ -134,11 +150,18 @@ class SealedLog:
             self._is_rebuilding = True
             self._background.run(rebuild).add_done_callback(self._rebuild_ended)
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
-        return self._take(rebuild())
+        return self._take(rebuild()) or self._load()
+
+    def _wait_or_salvage(self, damage: str) -> None:
+        """Raise IndexBeingRebuilt unless readers must do without the damaged parts."""
+        if not self._may_salvage and self._report_damage(self._folder, self.segment, damage):
+            raise IndexBeingRebuilt(f"{self.file.path} is being mended: {damage}")
+        self._may_salvage = True
 
     def _check_size(self) -> None:
         size = self._files.size_of(self.file.path) or 0
         if size < self.size_bytes:
+            self._wait_or_salvage(f"only {size} of its {self.size_bytes} bytes are there")
             logger.error(
                 "%s is damaged: only %d of its %d bytes are there, and consumers skip the rest",
                 self.file.path,
@@ -165,7 +188,7 @@ class SealedLog:
         finally:
             self._files.close(fd)
         try:
-            if index_files.are_behind(rebuilt.size_bytes):
+            if rebuilt.damage is None and index_files.are_behind(rebuilt.size_bytes):
                 index_files.write(index_files.take(rebuilt.indexes, rebuilt.size_bytes, rebuilt.end_offset))
         except OSError as error:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
@@ -180,6 +203,8 @@ class SealedLog:
                 indexes.note(header.base_offset, position, header.max_timestamp)
                 end_offset, end_position = header.last_offset + 1, position + header.size_bytes
         except DamagedLog as found:
+            if not self._may_salvage:
+                return _Rebuilt(indexes, end_offset, end_position, str(found))
             place = LogPlace(segment.first_offset, segment.leader_epoch)
             damage = find_damage(read, end_position, size_bytes, end_offset, place)
             if damage:
@@ -203,7 +228,10 @@ class SealedLog:
         finally:
             self._files.close(fd)
 
-    def _take(self, rebuilt: _Rebuilt) -> SegmentIndexes:
+    def _take(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
+        if rebuilt.damage is not None:
+            self._damage = rebuilt.damage
+            return None
         self.file.close()  # the log may have been written again
         self.end_offset, self.size_bytes = rebuilt.end_offset, rebuilt.size_bytes
         self._must_verify = False
@@ -214,10 +242,10 @@ class SealedLog:
         if future.cancelled():
             return
         error = future.exception()
-        if error is None:
-            self._cache.put(self, self._take(future.result()))
-        else:
+        if error is not None:
             logger.error("%s: its index couldn't be rebuilt: %s", self.file.path, error)
+        elif (indexes := self._take(future.result())) is not None:
+            self._cache.put(self, indexes)
 
 
 class IndexCache:

@@ -29,7 +29,6 @@ from support.segment_stores import (
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
-from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.sealing import seal
 from walrusmq.segments.segment import OpenSegment
@@ -261,33 +260,6 @@ async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_a
     await store.stop()
 
 
-async def test_dropping_segments_of_an_unknown_partition_does_nothing(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    store = a_store(tmp_path)
-    store.drop_others("t", TOPIC_ID, 0, 2, ())
-    await store.stop()
-    assert not caplog.records
-
-
-async def test_a_moved_segment_is_set_aside_and_a_dropped_one_is_removed(
-    tmp_path: Path,
-) -> None:
-    store, image = a_store(tmp_path), Image()
-    partition = a_partition(store, image)
-    for value in ("dropped", "moved", "kept"):
-        await append_durably(partition, value)
-        await roll(partition, image)
-    await store.stop()
-    store = a_store(tmp_path)
-    store.drop_others("t", TOPIC_ID, 0, 2, {2})
-    await store.stop()
-    folder = tmp_path / "topics" / f"{TOPIC_ID.hex()}-0"
-    assert [path.name for path in sorted(folder.glob("*.log")) if path.stat().st_size] == ["0000000003.log"]
-    (kept,) = (tmp_path / "topics" / "set-aside").iterdir()
-    assert b"moved" in kept.read_bytes()
-
-
 async def test_the_topic_name_is_stored_in_its_folder(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
@@ -366,15 +338,3 @@ async def test_releasing_a_partition_keeps_only_segments_with_records(tmp_path: 
     store.release(TOPIC_ID, 0)
     await store.stop()
     assert {path.name for path in folder.iterdir()} == {"0000000001.log", "topic"}
-
-
-async def test_a_start_removes_empty_files_from_before_the_logs_start(tmp_path: Path) -> None:
-    store = a_store(tmp_path)
-    await store.take_offer("t", TOPIC_ID, 0, 2, 0, encode_snapshot([]))
-    await store.take_offer("t", TOPIC_ID, 0, 4, 0, encode_snapshot([]))
-    await store.stop()
-    store = a_store(tmp_path)
-    store.drop_others("t", TOPIC_ID, 0, 3, ())
-    await store.stop()
-    folder = tmp_path / "topics" / f"{TOPIC_ID.hex()}-0"
-    assert {path.name for path in folder.iterdir()} == {"0000000004.log", "0000000004.producers", "topic"}

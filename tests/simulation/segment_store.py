@@ -302,9 +302,6 @@ class SimulatedStore:
     def clear_strays(self, known: Any, deleted: Any) -> None:
         """Do nothing: topics are never deleted."""
 
-    def drop_others(self, *segments: Any) -> None:
-        """Nothing expires, and nothing moves once it is sealed."""
-
     async def take_offer(
         self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
     ) -> None:

@@ -94,6 +94,7 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10020, "DescribeRecordTimes", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10021, "ReadCopy", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10040, "ProbeNode", 0, LAST_VERSION, frozenset({Purpose.CONTROL}), is_urgent=True),
+        InternalApi(10030, "HoldSegment", 0, LAST_VERSION, frozenset({Purpose.BULK})),
     )
 }
 HELLO_KEY = 10000

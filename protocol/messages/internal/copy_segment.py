@@ -1,4 +1,4 @@
-"""CopySegment: send part of a sealed segment's files to the node that will hold it."""
+"""CopySegment: send part of a sealed segment's files to the node that will hold it. Earlier releases do that."""
 
 from __future__ import annotations
 

@@ -26,3 +26,5 @@ class ReadCopyResponse:
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     data: bytes = field(Bytes, "0+", default=b"")
+    written_ms: int = field(Int64, "0+", default=-1)
+    """The file's time, if the request's ``end`` was 0."""

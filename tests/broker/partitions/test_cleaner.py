@@ -414,7 +414,7 @@ async def test_a_round_tolerates_segments_that_were_deleted_after_it_was_planned
         for value in range(4):
             await put(wire, ("k", str(value)), ("k", str(value)), ("once", str(value)))
             await seal(node)
-        rounds = compaction_rounds.CompactionRounds(node.clock, node.proposer, node.store, node.metrics)
+        rounds = node.partitions.cleaner._loaded_rounds()
         (partition,) = node.led.by_name["t"].values()
         rules = partition.config.compaction
         assert rules is not None
@@ -422,7 +422,6 @@ async def test_a_round_tolerates_segments_that_were_deleted_after_it_was_planned
         assert due is not None
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=6))
         await rounds.run(due)
-        await rounds.stop()
         assert (await contents(wire, offset=6))[-1] == (11, "once", "3")
     assert not any(name.startswith("0000000001-") for name in logs_in(tmp_path))
 
@@ -440,18 +439,19 @@ async def test_a_generation_whose_proposal_timed_out_is_not_reused(
         (partition,) = node.led.by_name["t"].values()
         rules = partition.config.compaction
         assert rules is not None
-        rounds = compaction_rounds.CompactionRounds(node.clock, node.proposer, node.store, node.metrics)
+        rounds = node.partitions.cleaner._loaded_rounds()
         with monkeypatch.context() as patch:
             patch.setattr(node.proposer, "propose", outcome_unknown)
             due = await rounds.due(partition, rules)
             assert due is not None
+            first_attempt = node.image.applied_index
             with pytest.raises(RequestTimedOut):
                 await rounds.run(due)
+            assert f"0000000001-{first_attempt}.log" in logs_in(tmp_path)
         due = await rounds.due(partition, rules)
         assert due is not None
         await rounds.run(due)
-        await rounds.stop()
-        assert [facts.generation for facts in sealed_of(node, "t")] == [2]
+        assert sealed_of(node, "t")[0].generation > first_attempt
         assert await contents(wire) == [(1, "k", "2")]
 
 

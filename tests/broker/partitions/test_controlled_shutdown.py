@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic
+from support.embedded import Wire, create_topic
 from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 from support.waiting import until
 
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, rollovers
-from walrusmq.broker.partitions.peer_requests import PeerRequests
 
 
 async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
@@ -40,32 +38,6 @@ async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
             assert await member.heartbeat(wire) == 0
             assert await committed(wire, "simple") == (7, "")
             assert await commit(wire, "simple", 8) == 0
-
-
-async def test_a_segment_can_be_sent_to_a_node_that_has_not_yet_learned_that_it_is_sealed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A node that is stopping gets only one try."""
-    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
-    arrived, take_copy = asyncio.Event(), PeerRequests.take_copy
-    monkeypatch.setattr(PeerRequests, "take_copy", lambda *given: arrived.set() or take_copy(*given))
-
-    async with (
-        three_nodes(tmp_path, lease_ms=60_000, log_cleaner_backoff_ms=600_000) as nodes,
-        await Wire.to(nodes[0]) as wire,
-    ):
-        await create_topic(wire, "t", cleanup_policy="compact")
-        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
-        first = leading(nodes, "t")
-        second = next(node for node in nodes[1:] if node is not first)
-        partition = first.led.find("t", 0, -1)
-        partition.append(memoryview(bytearray(batch_of(b"x"))), first.clock.now_ms())
-        apply = second.log._machine.work
-        monkeypatch.setattr(second.log._machine, "work", lambda: arrived.is_set() and apply())
-        await first.rollovers.begin(partition, "manual", second.node_id)
-        first.partitions._colocation.send_now(partition)
-        (image,) = first.image.topics_by_name["t"].partitions
-        await until(lambda: [facts.members for facts in image.sealed] == [(second.node_id,)])
 
 
 async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_and_came_back(

@@ -74,4 +74,4 @@ async def test_a_compaction_missing_from_the_metadata_is_recovered(tmp_path: Pat
     older.rename(data / "metadata")
     async with running_node(data) as node, await Wire.to(node) as wire:
         assert [record.value for record in await read_compacted(wire, "t")] == [b"2", b"open"]
-        assert node.image.topics_by_name["t"].partitions[0].sealed[0].generation == 1
+        assert node.image.topics_by_name["t"].partitions[0].sealed[0].generation > 0

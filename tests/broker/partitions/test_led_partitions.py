@@ -15,10 +15,8 @@ from walrusmq.broker.metadata.commands import (
     CreateTopic,
     DeleteTopic,
     MoveLogStart,
-    MoveSegment,
     NamedValue,
     NewPartition,
-    RegisterNode,
     ResourceType,
     SetConfigs,
 )
@@ -167,21 +165,3 @@ async def test_deleting_a_topic_closes_a_thousand_partitions(tmp_path: Path) -> 
         await node.proposer.propose(DeleteTopic(topic_id=topic_id))
         assert led(node) == set()
         await until(lambda: not len(node.store))
-
-
-async def test_a_moved_segment_is_deleted_at_once_or_at_the_next_start(tmp_path: Path) -> None:
-    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
-        topic_id = await create_topic(wire, "t")
-        assert await put(wire) == 0
-        await node.rollovers.begin(node.led.find("t", 0, -1), "manual")
-        log = tmp_path / "topics" / f"{topic_id.hex()}-0" / "0000000001.log"
-        data = log.read_bytes()
-        assert data
-        other = await node.proposer.propose(RegisterNode(node_id=7))
-        await node.proposer.propose(
-            MoveSegment(topic_id=topic_id, segment_id=1, source=node.node_id, target=7, target_incarnation=other)
-        )
-        await until(lambda: not log.exists())
-    log.write_bytes(data)  # as if the node had been down
-    async with running_node(tmp_path):
-        await until(lambda: not log.exists())

@@ -102,7 +102,7 @@ async def test_a_segment_keeps_its_age_when_it_is_compacted(tmp_path):
             await roll_over(node.services, "t")
         age(log_of(node, 1))
         await node.partitions.cleaner.compact_all()
-        assert sealed_of(node, "t")[0].generation == 1
+        assert sealed_of(node, "t")[0].generation > 0
         assert await start_after_retention(node) == 2
 
 

@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import pytest
-from support.broker_process import free_address
-from support.crash_disk import CrashDisk
 from support.embedded import Wire, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import only_partition, read_compacted
@@ -21,10 +15,7 @@ from support.waiting import until
 from walrusmq.broker.metadata.commands import DeleteTopic, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
-from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.segments.local_segments import LocalSegment
-from walrusmq.segments.log.partition_folder import LOG
 
 SETTINGS: dict[str, Any] = {
     "log_cleaner_backoff_ms": 20,
@@ -106,56 +97,6 @@ async def test_compaction_waits_for_a_holder_that_is_down(tmp_path: Path, caplog
             assert holders(one) == {1}
             assert await read(one) == kept(before)
     assert caplog.text.count("can't be compacted until") == 1
-
-
-async def test_two_concurrent_moves_of_a_segment_both_succeed_and_send_it_once(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        await write(nodes)
-        one, two, _ = nodes
-        topic = two.image.topics_by_name["t"]
-        facts = next(facts for facts in topic.partitions[0].sealed if facts.members == (2,))
-        held = LocalSegment("t", topic.id, 0, facts)
-        with patch.object(two.partitions._copies, "_send_request", wraps=two.partitions._copies._send_request) as ask:
-            await asyncio.gather(two.partitions._copies.move(held, 2, 1), two.partitions._copies.move(held, 2, 1))
-        requests = [call.args[1] for call in ask.call_args_list]
-        assert sum(len(request.data) for request in requests if request.file == LOG) == facts.size_bytes
-        await until(lambda: replace(facts, members=(1,)) in one.image.topics_by_name["t"].partitions[0].sealed)
-        assert len(await read(one)) == 12
-
-
-async def test_a_move_counts_only_if_the_whole_segment_is_on_the_disk_of_its_new_holder(tmp_path: Path) -> None:
-    disk = CrashDisk(tmp_path / "4")
-    async with three_nodes(tmp_path, **SETTINGS) as nodes:
-        await write(nodes)
-        one = nodes[0]
-        topic = one.image.topics_by_name["t"]
-        held = [LocalSegment("t", topic.id, 0, facts) for facts in topic.partitions[0].sealed]
-        moved, lost = [each for each in held if each.segment.members == (1,) and each.segment.size_bytes]
-        (source,) = tmp_path.glob(f"1/topics/*/{moved.segment.id:010}.log")  # noqa: ASYNC240
-        stored = source.read_bytes()
-        given = {"join": "{}:{}".format(*one.internal_address), "internal_listen": free_address(), **SETTINGS}
-        send = one.partitions._copies._send
-
-        async def restart_before_the_command(target, request):
-            await send(target, request)
-            if request.is_complete:
-                await four.stop()
-                await stack.enter_async_context(running_node(tmp_path / "4", files=disk, **given))
-                await until(lambda: one.image.nodes[4].incarnation != before and one.image.is_live(4))
-
-        async with AsyncExitStack() as stack:
-            four = await stack.enter_async_context(running_node(tmp_path / "4", files=disk, **given))
-            await until(lambda: one.image.is_live(4))
-            before = one.image.nodes[4].incarnation
-            with patch.object(one.partitions._copies, "_send", restart_before_the_command), pytest.raises(KafkaError):
-                await one.partitions._copies.move(lost, 1, 4)
-            source.with_stem(f"{lost.segment.id:010}").unlink()
-            with pytest.raises(KafkaStorageError, match="is missing"):
-                await one.partitions._copies.move(lost, 1, 4)
-            await one.partitions._copies.move(moved, 1, 4)
-            disk.power_off()
-    disk.power_on()
-    assert [path.read_bytes() for path in tmp_path.glob(f"4/topics/*/{source.name}")] == [stored]  # noqa: ASYNC240
 
 
 async def test_a_compacted_partition_takes_its_segments_along_when_it_is_moved(tmp_path: Path) -> None:

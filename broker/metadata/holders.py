@@ -1,0 +1,86 @@
+"""Decides which nodes should hold a sealed segment, and tells which segments lack copies. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from enum import Enum
+
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, ring_after, with_racks_apart
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import SealedSegment
+
+
+class Shortage(Enum):
+    """What a sealed segment lacks."""
+
+    COPIES = "copies"
+    """It can be read, but fewer nodes that hold it are live than its partition should have copies."""
+    LIVE_HOLDER = "live holder"
+    """It can't be read."""
+
+
+def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
+    """The nodes from which the segment can be read."""
+    return [node_id for node_id in segment.members if image.is_live(node_id)]
+
+
+def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegment) -> Shortage | None:
+    """What the segment lacks now. One without bytes lacks nothing; for others, only ``segment.members`` matters."""
+    if not segment.size_bytes:
+        return None
+    live = len(live_holders(image, segment))
+    if not live:
+        return Shortage.LIVE_HOLDER
+    return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
+
+
+def is_gathered(config: LogConfig) -> bool:
+    """Whether a partition's leader needs all of its segments: to compare keys, or to load groups."""
+    return config.compaction is not None or config.is_reserved
+
+
+def wanted_holders(
+    image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig,
+    given_up: Container[int] = (), passed_over: Container[int] = (),
+) -> list[int]:  # fmt: skip
+    """The nodes that should hold the segment. Each is live, or holds it already.
+
+    ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't take a copy now.
+    A holder is only left out if there are enough others.
+    """
+    present, leader = segment.members, partition.open.leader
+    staying = [each for each in present if each in image.nodes and not image.nodes[each].is_leaving]
+    able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
+    if not segment.size_bytes:  # there is nothing to copy, but a node can't leave while a segment names it
+        return list(present) if len(staying) == len(present) else staying or able[:1] or list(present)
+    count = possible_copies(image, partition.copies)
+    live = [each for each in staying if image.is_live(each)]
+    willing = [each for each in able if not is_draining(image, each)]
+    likely = _likely_members(image, partition, segment, config, count)
+    first: list[int] = []
+    if is_gathered(config):
+        # a leader that is leaving keeps its segments for the next one, or they would move twice
+        first = [leader] if image.is_live(leader) and (leader in able or leader in present) else []
+        first += [each for each in partition.assigned if each in live or each in willing]
+    awaited: list[int] = []
+    if len(live_holders(image, segment)) >= min_insync(image, partition, config):
+        awaited = [each for each in (*staying, *likely) if not image.is_live(each) and each not in given_up]
+    chosen = list(dict.fromkeys([*first, *live, *awaited]))[:count]
+    turn = segment.id % len(willing) if willing else 0  # so that the nodes take turns
+    others = [each for each in likely if each in willing] + willing[turn:] + willing[:turn]
+    chosen = with_racks_apart(image, chosen, dict.fromkeys(others), count)
+    chosen = with_racks_apart(image, chosen, able, count)
+    holders = [each for each in chosen if each in present or image.is_live(each)]
+    spare = sorted((each for each in present if each not in holders), key=lambda each: not image.is_live(each))
+    return holders + spare[: count - len(holders)]
+
+
+def _likely_members(
+    image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig, count: int
+) -> Sequence[int]:
+    """The nodes that were probably chosen to write the segment. They may have a prefix of it."""
+    preferred = () if config.travels else partition.assigned
+    ring = dict.fromkeys([segment.leader, *preferred, *ring_after(image.nodes, segment.leader)])
+    nodes = with_racks_apart(image, (), [each for each in ring if each in image.nodes], count)
+    return [each for each in nodes if not image.nodes[each].is_leaving]
