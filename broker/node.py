@@ -17,7 +17,7 @@ from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.metadata.commands import ALL_NODES, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
@@ -198,6 +198,7 @@ class Node:
         else:
             self.me.take(identity)
             await self.cluster.listen()
+        self.image.subscribe(self._follow)
         restored = await self._open_logs()
         self._refuse_missing_metadata()
         with naming_setting("listen", settings.listen):
@@ -217,7 +218,6 @@ class Node:
         self._opened.push_async_callback(feature_levels.stop)
         await self.partitions.open(restored, self._folder, self._opened)
         self._has_opened = True
-        self.image.subscribe(self._follow_settings)
         self.partitions.follow_image()
         if OFFSETS_TOPIC in self.image.topics_by_name:
             self._start_coordinator()
@@ -395,20 +395,22 @@ class Node:
         self.take_changed_settings()
         return restored
 
-    def _follow_settings(self, index: int, command: Any, result: Any) -> None:
-        """Apply settings that were changed for this node or for all."""
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        """Follow the removal of a node, and apply settings that were changed for this node or for all."""
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
-        if is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
+        if isinstance(command, RemoveNode):
+            self._catch_up()
+        elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
             self.take_changed_settings()
 
     def _load_image(self, snapshot: bytes) -> Steps[None]:
         """Load the image from a snapshot, at startup or when this node has fallen far behind."""
         yield from self.image.load_in_steps(snapshot)
+        self.cluster.image_replaced()
         self._catch_up()
 
     def _catch_up(self) -> None:
         """Follow a change that may concern anything in the image."""
-        self.cluster.image_replaced()
         if self._has_opened:
             self.take_changed_settings()
             self.partitions.catch_up()

@@ -1,8 +1,8 @@
 """A node's part in its cluster. `Cluster` in ``cluster`` is this package's interface, even on a single node.
 
-- How a node joins, stays and leaves: ``membership``, ``registration`` and ``heartbeats``, ``removal``, and their
-  ``errors``. ``runs`` finds what it may have lost since its last run. ``lost_majority`` lets a surviving node
-  continue alone.
+- How a node joins, stays and leaves: ``membership``, ``registration`` and ``heartbeats``, ``leaving`` and
+  ``removal``, and their ``errors``. ``runs`` finds what it may have lost since its last run. ``lost_majority`` lets a
+  surviving node continue alone.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``, or at once by ``crashes``),
   who may join (``admission``), and who votes (``voters``).
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.

@@ -222,9 +222,12 @@ class Cluster:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
         return await (await self._ensure_multi_node()).segment.describe_members()
 
-    async def remove_node(self, node_id: int) -> Outcome:
-        """Remove a node permanently, and wait until it is gone."""
-        return await (await self._ensure_multi_node()).removal.remove_node(node_id)
+    async def remove_node(self, node_id: int, *, loses_records: bool = False) -> Outcome:
+        """Remove a node permanently, and wait until it is gone. ``loses_records`` gives up what only a dead one has."""
+        from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
+
+        request = RemoveNodeRequest(node_id=node_id, loses_records=loses_records)
+        return await (await self._ensure_multi_node()).removal.remove_node(request)
 
     def on_change(self, now_s: float) -> None:
         """Called when the metadata log advances."""

@@ -7,7 +7,7 @@ import logging
 from typing import Any
 
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
-from walrusmq.broker.metadata.commands import EndSession, RegisterNode, UnregisterNode
+from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.hello import Peer
@@ -134,7 +134,7 @@ class Controller:
                 self._watch.registered(command.node_id, result, self._clock.monotonic())
             case EndSession():
                 self._watch.ended(command.node_id, command.incarnation)
-            case UnregisterNode():
+            case UnregisterNode() | RemoveNode():
                 self._watch.removed(command.node_id)
 
 

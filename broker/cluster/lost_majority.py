@@ -2,7 +2,8 @@
 
 This works on the data folder of a stopped node. It writes entries straight into the metadata log: this node becomes the
 only voter, the lost nodes are removed, and other survivors become learners. Segments that only lost nodes held are
-dropped, and this node takes over the leaderless partitions. Every topic and group then works again.
+dropped, and this node takes over the partitions that have no other member. Shared segments are closed by a failover,
+after the next start. Every topic and group then works again.
 
 The lost nodes may have given out offsets, epochs and producer ids that this one never heard of. So its next start
 treats the metadata like a restored backup.
@@ -19,15 +20,19 @@ from dataclasses import dataclass, replace
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.data_folder import DataFolder, DataFolderError
 from walrusmq.broker.metadata.commands import (
+    COPIES_LEVEL,
     NEVER_REGISTERED,
     Command,
     CompactSegment,
+    EndSession,
+    RemoveNode,
     RolloverReason,
     RolloverSegment,
     UnregisterNode,
     encode_command,
 )
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.node_removal import offsets_only_on
 from walrusmq.consensus.entry import KIND_COMMAND, KIND_CONFIGURATION, Entry
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
 from walrusmq.consensus.group_storage import GroupStorage
@@ -134,7 +139,7 @@ class StoppedMember:
                 "Start them, and the cluster recovers by itself"
             )
         stranded = Counter(
-            topic.name for topic, _, partition in self._image.partitions() if _loses_segments(partition, lost)
+            topic.name for topic, _, each in self._image.partitions() if offsets_only_on(self._image, each, lost)
         )
         return Loss(voters, frozenset(lost), frozenset(everybody - {self.node_id} - set(lost)), stranded)
 
@@ -157,20 +162,30 @@ class StoppedMember:
 
     def _removal_commands(self, lost: Collection[int]) -> Iterator[Command]:
         """Yield the commands that remove the lost nodes. The caller applies each before taking the next."""
+        has_copies = self._image.feature_level >= COPIES_LEVEL
+        if not has_copies:
+            yield from self._emptying_commands(lost)
+        for node_id in lost:  # first all, so that none of them takes over a partition
+            if has_copies and self._image.is_live(node_id):
+                yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
+        for node_id in sorted(set(lost) - self._image.removed_nodes):
+            known = self._image.nodes.get(node_id)
+            incarnation = NEVER_REGISTERED if known is None else known.incarnation
+            if has_copies:
+                yield RemoveNode(node_id=node_id, incarnation=incarnation, loses_records=True, heirs=[self.node_id])
+            else:
+                yield UnregisterNode(node_id=node_id, incarnation=incarnation)
+
+    def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
+        """Below `COPIES_LEVEL`, a node can only be removed once nothing names it. Each segment has one node."""
         for topic, index, partition in list(self._image.partitions()):
-            if not _loses_segments(partition, lost):
-                continue
-            if _are_all(partition.open.members, lost):
+            if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)
-            for segment in [each for each in partition.sealed if _are_all(each.members, lost)]:
+            for segment in [each for each in partition.sealed if set(each.members) <= set(lost)]:
                 # as if compaction had emptied it: consumers skip it
                 yield CompactSegment(
                     topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1
                 )
-        for node_id in sorted(lost):
-            known = self._image.nodes.get(node_id)
-            incarnation = NEVER_REGISTERED if known is None else known.incarnation
-            yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _begin_anew(self, topic_id: bytes, index: int, partition: PartitionImage) -> RolloverSegment:
         """Seal the lost segment as empty, and open the next one here. The next start puts a gap before its records."""
@@ -188,13 +203,3 @@ class StoppedMember:
             next_leader=self.node_id,
             next_members=[self.node_id],
         )
-
-
-def _loses_segments(partition: PartitionImage, lost: Collection[int]) -> bool:
-    """Whether any of its segments exist only on lost nodes."""
-    holders = [partition.open.members, *(segment.members for segment in partition.sealed)]
-    return any(_are_all(members, lost) for members in holders)
-
-
-def _are_all(members: Collection[int], lost: Collection[int]) -> bool:
-    return set(members) <= set(lost)

@@ -19,7 +19,7 @@ from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.voters import next_change
-from walrusmq.broker.metadata.commands import UnregisterNode
+from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
@@ -68,7 +68,7 @@ class MultiNode:
         self.controller = Controller(parts)
         self._crashes = Crashes(parts, self.peers.transport, self.controller)
         self.admission = Admission(parts)
-        self.removal = Removal(parts, self.request)
+        self.removal = Removal(parts, self.request, self.controller.has_no_lease)
         self.membership = Membership(
             parts, self.peers.transport, request=self.peers.own_request, admit=self.admission.admit,
             introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
@@ -151,7 +151,7 @@ class MultiNode:
             self.membership.look()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, UnregisterNode):
+        if isinstance(command, UnregisterNode | RemoveNode):
             self.membership.look()
 
     async def wait_for_promotion(self) -> None:

@@ -1,22 +1,25 @@
 """Permanent removal of a node. Any node can ask the controller, which checks that the removal is safe.
 
-First, ``UnregisterNode`` records the removal in the log. The controller then takes the node out of the membership, with
-Raft's safe single-server change. In between, the node serves no clients but keeps voting, because the others may need
-it for a majority.
+A live node is marked as leaving until it holds nothing. A dead one can go if others have its records too.
+
+Then a command records the removal in the log. The controller takes the node out of the membership, with Raft's safe
+single-server change. In between, the node serves no clients but keeps voting, because the others may need it for a
+majority.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Set
+from collections.abc import Callable, Set
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
+from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
-from walrusmq.broker.metadata.commands import NEVER_REGISTERED, UnregisterNode
-from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, NEVER_REGISTERED, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
 from walrusmq.consensus.raft.configuration import Configuration, RemoveMember
@@ -35,8 +38,6 @@ logger = logging.getLogger("walrusmq.cluster")
 REMOVE_TIMEOUT_S = 15.0
 """Longer than several elections, and shorter than clients wait for an answer (30 s)."""
 RETRY_S = 0.05
-MAX_LISTED_PARTITIONS = 10
-"""How many partitions a refusal lists. The rest are only counted."""
 NOTIFY_TIMEOUT_MS = 500
 """How long a removed node gets to see its removal in the log. After that, it has to ask."""
 HAND_OVER_TIMEOUT_S = 2.0
@@ -44,10 +45,9 @@ HAND_OVER_TIMEOUT_S = 2.0
 
 
 def check_removable(node_id: int, image: ClusterImage, members: Configuration, reached: Set[int]) -> None:
-    """Check that a node can be removed now. ``reached`` is the controller and the members that it hears from.
+    """Check that the cluster can run without a node. ``reached`` is the controller and the members that it hears from.
 
-    Raises NodeNotRegistered, NodeInUse, LastVoter, NoMajorityLeft. An acknowledged entry is never discarded: a node
-    that holds partitions can't be removed, even if it is dead, because it has the only copy.
+    Raises NodeNotRegistered, LastVoter, NoMajorityLeft.
     """
     if node_id in image.removed_nodes:
         raise NodeNotRegistered(f"node {node_id} has already been removed")
@@ -60,21 +60,13 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
             _check_majority(node_id, staying, reached)
         elif not (members.learners & reached) - image.removed_nodes:
             raise LastVoter(f"node {node_id} is the only voter: without it there is no cluster")
-    held = sorted(f"{topic.name}-{index}" for topic, index, _ in image.partitions_on(node_id))
-    if held:
-        named = ", ".join(held[:MAX_LISTED_PARTITIONS])
-        rest = f" and {len(held) - MAX_LISTED_PARTITIONS} more" if len(held) > MAX_LISTED_PARTITIONS else ""
-        raise NodeInUse(
-            f"node {node_id} holds the only copy of {_counted(len(held), 'partition')}: {named}{rest}. "
-            "The records would be lost: start the node, so that it can hand them over, or delete these topics"
-        )
 
 
 def _check_majority(node_id: int, left: Set[int], reached: Set[int]) -> None:
     silent = sorted(left - reached)
     if 2 * len(silent) >= len(left):
         raise NoMajorityLeft(
-            f"without node {node_id}, {_counted(len(left), 'node')} would vote, and {len(silent)} of them"
+            f"without node {node_id}, {counted(len(left), 'node')} would vote, and {len(silent)} of them"
             f" can't be reached ({', '.join(map(str, silent))}): that leaves no majority. Start them first"
         )
 
@@ -92,7 +84,9 @@ DONE = Outcome(ErrorCode.NONE, "")
 class Removal:
     """Requests removals on any node, and carries them out on the controller."""
 
-    def __init__(self, parts: NodeParts, send_request: SendRequest) -> None:
+    def __init__(self, parts: NodeParts, send_request: SendRequest, has_no_lease: Callable[[int], bool]) -> None:
+        self._slicer = parts.slicer
+        self._has_no_lease = has_no_lease
         self._me = parts.me
         self._clock = parts.clock
         self._image = parts.image
@@ -100,6 +94,7 @@ class Removal:
         self._lifecycle = parts.lifecycle
         self._send_request = send_request
         self._tasks = Tasks(logger)
+        self._marks = LeavingMarks(parts, self._tasks)
         self._is_deciding = asyncio.Lock()
         self._is_changing = False
 
@@ -107,14 +102,14 @@ class Removal:
         """Cancel all tasks."""
         await self._tasks.end()
 
-    async def remove_node(self, node_id: int) -> Outcome:
+    async def remove_node(self, request: RemoveNodeRequest) -> Outcome:
         """Ask the controller to remove a node, and wait until it has neither a registration nor a vote.
 
         If the controller dies meanwhile, the outcome is unknown, so the next controller is asked.
         """
-        log, now_s = self._proposer.log, asyncio.get_running_loop().time
+        node_id, log, now_s = request.node_id, self._proposer.log, asyncio.get_running_loop().time
         until_s = now_s() + REMOVE_TIMEOUT_S
-        outcome = await self._ask_controllers(node_id, until_s)
+        outcome = await self._ask_controllers(request, until_s)
         if outcome.code != ErrorCode.NONE:
             return outcome
         if not await log.wait_until(lambda: self._is_known(node_id), until_s - now_s()):
@@ -131,11 +126,11 @@ class Removal:
         await self._proposer.others_have_applied()
         return outcome
 
-    async def _ask_controllers(self, node_id: int, until_s: float) -> Outcome:
+    async def _ask_controllers(self, request: RemoveNodeRequest, until_s: float) -> Outcome:
         """Retry until a controller reports the outcome, or the timeout expires."""
-        is_uncertain = False
+        node_id, is_uncertain = request.node_id, False
         while True:
-            outcome = await self._ask_controller(node_id)
+            outcome = await self._ask_controller(request)
             is_uncertain = is_uncertain or outcome.code == ErrorCode.REQUEST_TIMED_OUT
             if outcome.code not in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
                 break
@@ -153,13 +148,13 @@ class Removal:
             return DONE if is_known else outcome
         return outcome
 
-    async def _ask_controller(self, node_id: int) -> Outcome:
+    async def _ask_controller(self, request: RemoveNodeRequest) -> Outcome:
         """Ask the current controller, which may be this node."""
         controller = self._proposer.log.leader
         if controller == NOBODY:
             return Outcome(ErrorCode.NOT_CONTROLLER, "the cluster has no controller now: nothing was done")
         try:
-            response = await self._send_request(controller, RemoveNodeRequest(node_id=node_id), CALL_TIMEOUT_MS)
+            response = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except NotSent as error:
             return Outcome(ErrorCode.NOT_CONTROLLER, f"the controller, node {controller}, can't be reached: {error}")
         except OutcomeUnknown as error:
@@ -177,34 +172,79 @@ class Removal:
         return core.configuration_at(core.commit).member(node_id) is not None
 
     async def answer(self, request: RemoveNodeRequest, peer: Peer) -> RemoveNodeResponse:
-        """Remove a node, if this one is the controller. Raises as `remove`."""
-        await self.remove(request.node_id)
-        return RemoveNodeResponse()
-
-    async def remove(self, node_id: int) -> None:
         """Record the removal in the log. `on_change` does the rest.
 
-        Raises NoController if this node isn't the controller, and the errors of `check_removable` and
-        `Proposer.propose`.
+        Raises NoController if this node isn't the controller, DecommissionInProgress, NodeInUse, and the errors of
+        `check_removable` and `Proposer.propose`.
         """
+        node_id, image = request.node_id, self._image
         async with self._is_deciding:
             core = self._proposer.log.core
             if not core.may_serve:
                 raise NoController("this node isn't the controller, or isn't ready yet: nothing was done")
-            members = core.configuration
-            if node_id in self._image.removed_nodes and members.member(node_id) is not None:
-                return  # its removal is already in progress
-            known = self._image.nodes.get(node_id)
-            incarnation = NEVER_REGISTERED if known is None else known.incarnation
-            try:
-                check_removable(node_id, self._image, members, self._reached())
-                await self._proposer.propose(UnregisterNode(node_id=node_id, incarnation=incarnation))
-            except NodeInUse:
-                if not self._image.is_live(node_id):
-                    raise
-                raise DecommissionInProgress(await self._request_decommission(node_id)) from None
-        if node_id != self._me.node_id:  # a removed node logs its own removal
+            if node_id in image.removed_nodes and core.configuration.member(node_id) is not None:
+                return RemoveNodeResponse()  # its removal is already in progress
+            check_removable(node_id, image, core.configuration, self._reached())
+            incarnation = image.nodes[node_id].incarnation if node_id in image.nodes else NEVER_REGISTERED
+            if request.replaced_incarnation not in (0, incarnation):
+                raise StaleIncarnation(f"node {node_id} has started again")
+            lost = ""
+            if not image.is_live(node_id):
+                lost = await self._check_dead(request)
+            elif request.replaced_incarnation:
+                raise DecommissionInProgress(f"node {node_id} hasn't been declared dead yet")
+            else:
+                await self._check_live(node_id)
+            await self._propose(node_id, incarnation, loses_records=bool(lost))
+        if lost:
+            logger.error("node %d was removed from the cluster, with the only copy of %s", node_id, lost)
+        elif node_id != self._me.node_id:  # a removed node logs its own removal
             logger.warning("node %d was removed from the cluster", node_id)
+        return RemoveNodeResponse()
+
+    async def _check_dead(self, request: RemoveNodeRequest) -> str:
+        """What will be lost. Raises NodeInUse if that wasn't asked for, DecommissionInProgress if it is too early."""
+        node_id, can_give_up = request.node_id, self._image.feature_level >= COPIES_LEVEL
+        lost = await self._slicer.run(lost_with(self._image, node_id))
+        if not lost:
+            return ""
+        if request.loses_records and can_give_up:
+            if not self._has_no_lease(node_id):  # it may only look dead, and still acknowledge records
+                raise DecommissionInProgress(f"waiting until the lease of node {node_id} has ended")
+            return lost
+        if request.replaced_incarnation and can_give_up:
+            await self._marks.keep(node_id)  # so that its other segments are repaired now
+        command = f"`walrusmq node remove {node_id} --lose-records`"
+        raise NodeInUse(
+            f"node {node_id} holds the only copy of {lost}. The records would be lost: start the node, so that it can "
+            f"hand them over, or {f'give them up with {command}' if can_give_up else 'delete these topics'}"
+        )
+
+    async def _check_live(self, node_id: int) -> None:
+        """Raise DecommissionInProgress while the node holds something."""
+        held = await self._slicer.run(held_by(self._image, node_id))
+        if not any(held):
+            return
+        if self._image.feature_level >= COPIES_LEVEL:
+            await self._marks.keep(node_id)
+        raise DecommissionInProgress(await self._request_decommission(node_id))
+
+    async def _propose(self, node_id: int, incarnation: int, *, loses_records: bool) -> None:
+        image = self._image
+        command: UnregisterNode | RemoveNode = UnregisterNode(node_id=node_id, incarnation=incarnation)
+        if image.feature_level >= COPIES_LEVEL:
+            others = [each for each in image.nodes.values() if each.id != node_id]
+            heirs = [each for each in others if each.is_live and not each.is_leaving] or others
+            command = RemoveNode(
+                node_id=node_id, incarnation=incarnation, loses_records=loses_records,
+                heirs=sorted(each.id for each in heirs),
+            )  # fmt: skip
+        try:
+            await self._proposer.propose(command)
+        except NodeInUse as error:
+            if not image.is_live(node_id):
+                raise
+            raise DecommissionInProgress(f"{error}: retrying") from error  # it has just got them
 
     async def _request_decommission(self, node_id: int) -> str:
         """Ask a node to hand over its data, and describe what is left.
@@ -220,12 +260,13 @@ class Removal:
         problem = f" ({left.problem})" if left.problem else ""
         return (
             f"node {node_id} is handing over its data before it leaves. Left: "
-            f"{_counted(left.partitions_led, 'partition')} that it leads, "
-            f"{_counted(left.segments, 'sealed segment')} with {left.size_bytes / 1e6:.1f} MB{problem}"
+            f"{counted(left.partitions_led, 'partition')} that it leads, "
+            f"{counted(left.segments, 'sealed segment')} with {left.size_bytes / 1e6:.1f} MB{problem}"
         )
 
     def on_change(self) -> None:
         """Drop removed nodes from the membership, one at a time. This node goes last, once another one leads."""
+        self._marks.on_change()
         if not self._image.removed_nodes:
             return
         core = self._proposer.log.core
@@ -276,7 +317,3 @@ class Removal:
         since_s = self._clock.monotonic() - core.config.election_max_s
         heard = {each.node_id for each in core.configuration.members if core.leadership.heard_s(each.node_id) > since_s}
         return heard | {self._me.node_id}
-
-
-def _counted(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -10,5 +10,5 @@ from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 @handles(UnregisterBrokerRequest)
 async def unregister_broker(request: UnregisterBrokerRequest, context: Context) -> UnregisterBrokerResponse:
     """Remove a node, even a live one. It also loses its vote, because a node is both broker and controller."""
-    code, message = await context.node.cluster.remove_node(request.broker_id)
+    code, message = await context.node.cluster.remove_node(request.broker_id, loses_records=request.loses_records)
     return UnregisterBrokerResponse(error_code=code, error_message=message)

@@ -1,7 +1,7 @@
 """The cluster's metadata: nodes, topics, segments and configs. Only commands change it, in the same way on every node.
 
-- ``image`` has `ClusterImage`, which applies the ``commands`` through their ``appliers`` and ``segment_appliers``.
-  Those share ``command_checks``, and raise ``refusals``. The image's
+- ``image`` has `ClusterImage`, which applies the ``commands`` through their ``appliers`` and ``segment_appliers``,
+  and ``node_removal``. Those share ``command_checks``, and raise ``refusals``. The image's
   ``image_state`` is made of ``image_parts`` and ``first_epochs``, and saved as a ``snapshot``.
 - ``proposer`` sends a command to the metadata log. The controller checks ``forwarded_commands`` from other nodes.
   ``feature_levels`` raises the level once all nodes support it.

@@ -19,7 +19,6 @@ from walrusmq.broker.metadata.commands import (
     COPIES_LEVEL,
     DERIVED_EPOCH,
     EXPLICIT_EPOCHS_LEVEL,
-    NEVER_REGISTERED,
     AllocateProducerIds,
     AssignPartition,
     CreatePartitions,
@@ -31,6 +30,7 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
     RaiseFloors,
     RegisterNode,
+    RemoveNode,
     ResourceType,
     SetConfigs,
     SetFeatureLevel,
@@ -38,6 +38,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
 from walrusmq.broker.metadata.refusals import (
     FeatureLevelRefused,
     NodeInUse,
@@ -50,7 +51,6 @@ from walrusmq.protocol.errors import (
     InvalidReplicaAssignment,
     InvalidRequest,
     OffsetOutOfRange,
-    PolicyViolation,
     TopicAlreadyExists,
     UnknownTopicOrPartition,
 )
@@ -61,8 +61,6 @@ from walrusmq.segments.segment import OpenSegment
 OFFSETS_TOPIC = "__consumer_offsets"
 FIRST_SEGMENT_ID = 1
 MAX_PRODUCER_ID = 2**63 - 1
-MAX_REMOVED_NODES = 65_536
-"""How many removed ids are kept to prevent reuse. Each removal is manual, so no cluster gets near this."""
 MAX_DELETED_TOPICS = 10_000
 """Deleted topics that are remembered: a node that was down meanwhile removes their files when it is back."""
 
@@ -120,18 +118,11 @@ def _end_session(image: ImageState, index: int, command: EndSession) -> None:
 
 def _unregister_node(image: ImageState, index: int, command: UnregisterNode) -> None:
     node_id = command.node_id
-    if node_id in image.nodes:
-        check_incarnation(image, node_id, command.incarnation)
-    elif command.incarnation != NEVER_REGISTERED or node_id in image.removed_nodes:
-        raise NodeNotRegistered(f"node {node_id} isn't registered")
+    check_registration(image, node_id, command.incarnation)
     count = sum(1 for _ in image.partitions_on(node_id))
     if count:
         raise NodeInUse(f"node {node_id} is assigned to {count} partitions: move them away first")
-    if len(image.removed_nodes) >= MAX_REMOVED_NODES:
-        raise PolicyViolation(f"{MAX_REMOVED_NODES} nodes have already been removed")
-    image.nodes.pop(node_id, None)
-    image.node_configs.pop(str(node_id), None)
-    image.removed_nodes.add(node_id)
+    forget_node(image, node_id)
 
 
 def _create_topic(image: ImageState, index: int, command: CreateTopic) -> Steps[TopicImage]:
@@ -323,5 +314,6 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     RaiseFloors: _raise_floors,
     AssignPartition: _assign_partition,
     MarkLeaving: _mark_leaving,
+    RemoveNode: remove_node,
 }
 """By command type. Each takes the image, the command's index and the command."""

@@ -357,6 +357,21 @@ class MarkLeaving:
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
+class RemoveNode:
+    """Like `UnregisterNode`, but the node is also taken out of all assigned nodes and holders.
+
+    Segments without another holder leave the chain. An open segment without another registered member is lost: its
+    partition continues after a gap, on one of the ``heirs``. Other open segments stay as they are. The command is
+    refused if records may be lost, unless the node is dead and ``loses_records`` is set.
+    """
+
+    node_id: int = field(Int32, "0+")
+    incarnation: int = field(Int64, "0+")
+    loses_records: bool = field(Bool, "0+")
+    heirs: list[int] = field(Array(Int32), "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
 class CommandBatch:
     """Encoded commands about single partitions, which share an entry of the log. Each is refused or not by itself."""
 
@@ -385,6 +400,7 @@ Command = (
     | AssignPartition
     | MarkLeaving
     | CommandBatch
+    | RemoveNode
 )
 
 
@@ -416,6 +432,7 @@ COMMAND_TYPES = (
     CommandType(16, AssignPartition, (3,)),
     CommandType(17, MarkLeaving, (3,)),
     CommandType(18, CommandBatch, (3,)),
+    CommandType(19, RemoveNode, (3,)),
 )
 """A command's number is never reused."""
 
@@ -448,6 +465,11 @@ def encode_command_in_steps(command: Command, feature_level: int) -> Steps[bytes
     else:
         codec(kind.command, version).encode_parts(command, parts)
     return b"".join(parts)
+
+
+def is_long(payload: bytes) -> bool:
+    """Whether reading and applying the command may take more than about a millisecond."""
+    return len(payload) >= LONG_COMMAND_BYTES or int.from_bytes(payload[:2]) == _BY_CLASS[RemoveNode].number
 
 
 def decode_command(payload: bytes, feature_level: int = FEATURE_LEVEL) -> Command:

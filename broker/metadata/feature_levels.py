@@ -6,7 +6,7 @@ import asyncio
 import logging
 from typing import Any
 
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, RegisterNode, SetFeatureLevel, UnregisterNode
+from walrusmq.broker.metadata.commands import FEATURE_LEVEL, RegisterNode, RemoveNode, SetFeatureLevel, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
@@ -42,7 +42,7 @@ class FeatureLevels:
         return level if level > self._image.feature_level else None
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, RegisterNode | UnregisterNode):
+        if isinstance(command, RegisterNode | UnregisterNode | RemoveNode):
             self._raise_soon()
 
     def _raise_soon(self) -> None:

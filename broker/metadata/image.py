@@ -16,7 +16,6 @@ from walrusmq.broker.metadata.appliers import APPLIERS
 from walrusmq.broker.metadata.commands import (
     BATCHED,
     FEATURE_LEVEL,
-    LONG_COMMAND_BYTES,
     MAX_BATCHED,
     Command,
     CommandBatch,
@@ -24,6 +23,7 @@ from walrusmq.broker.metadata.commands import (
     UnreadableCommand,
     decode_command,
     decode_command_in_steps,
+    is_long,
 )
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState, TopicKey
@@ -80,7 +80,7 @@ class ClusterImage(ImageState):
     def begin_entry(self, index: int, term: int, payload: bytes) -> Any:
         """Like `apply_entry`, for the event loop. For a long command it returns steps, which the caller must run."""
         steps = self._apply_in_steps(index, payload)
-        return steps if len(payload) >= LONG_COMMAND_BYTES else run_to_end(steps)
+        return steps if is_long(payload) else run_to_end(steps)
 
     def _apply_in_steps(self, index: int, payload: bytes) -> Steps[Any]:
         if self.feature_level > FEATURE_LEVEL:

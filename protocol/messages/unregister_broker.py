@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import ErrorText, Int16, Int32
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32
 from walrusmq.protocol.schema import field, message
 
 
@@ -11,6 +12,8 @@ class UnregisterBrokerRequest:
     """Forget a broker."""
 
     broker_id: int = field(Int32, "0+")
+    loses_records: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    """Only WalrusMQ knows this: give up the records that only a dead broker has."""
 
 
 @message(api_key=64, kind="response", versions="0", flexible="0+")

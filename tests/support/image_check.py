@@ -56,7 +56,8 @@ def check_partition(partition: PartitionImage, image: ImageState, name: str, off
         assert not kept or after.leader == before.leader, f"{where} has another leader in the same epoch"
     opened = partition.open
     assert opened.leader in opened.members, f"{name}: the leader {opened.leader} isn't one of {opened.members}"
-    assert {*opened.members, *partition.assigned} <= image.nodes.keys(), f"{name}: has nodes that aren't registered"
+    assert set(partition.assigned) <= image.nodes.keys(), f"{name}: is assigned to nodes that aren't registered"
+    assert set(opened.members) & image.nodes.keys(), f"{name}: none of the members is registered"
     assert len(partition.member_incarnations) == len(opened.members), f"{name}: members and incarnations differ"
 
 

@@ -109,20 +109,23 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 
 @node.command("remove")
 @node_id
+@click.option("--lose-records", is_flag=True, help="If it is dead, give up the records that no other node has.")
 @click.option("--force", is_flag=True, expose_value=False, help="Even if it is live. This is the default.")
 @json_option
 @bootstrap_option
-async def remove(node_id: int, as_json: bool, bootstrap: str) -> None:
+async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:
     """Remove a node from its cluster for good.
 
     Its id isn't used again. A live node first copies its data to the others, and stops by itself. Interrupt this
-    command to keep the node.
+    command to keep the node. A dead node is removed if the others have copies of its records.
     """
     from walrusmq.client.admin import Admin
 
     try:
         async with Admin(bootstrap, request_timeout_ms=RESPONSE_TIMEOUT_MS) as admin:
-            await _remove(node_id, admin, as_json=as_json)
+            await _remove(
+                UnregisterBrokerRequest(broker_id=node_id, loses_records=lose_records), admin, as_json=as_json
+            )
     except asyncio.CancelledError:  # by a signal
         click.echo(f"\nnode {node_id} stays in the cluster. Data that has already moved won't move back.", err=True)
         raise
@@ -148,13 +151,13 @@ def recover(lost: list[int] | None, data_dir: str | None, config: str | None, ye
     return recover(data_dir, config, lost, is_sure=yes, as_json=as_json)
 
 
-async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
-    nodes = await walrusmq_nodes(admin)
+async def _remove(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool) -> None:
+    node_id, nodes = request.broker_id, await walrusmq_nodes(admin)
     if node_id not in nodes:
         raise Failed(f"there is no node {node_id}: the cluster has {', '.join(map(str, nodes))}")
     staying = [node.node_id for node in nodes.values() if node.node_id != node_id and node.state in UP and node.host]
     reported = ""
-    while (response := await _ask_to_remove(node_id, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
+    while (response := await _ask_to_remove(request, admin, staying)).error_code == ErrorCode.REASSIGNMENT_IN_PROGRESS:
         if response.error_message != reported:
             reported = response.error_message or ""
             tell(reported, err=as_json)
@@ -163,12 +166,14 @@ async def _remove(node_id: int, admin: Admin, *, as_json: bool) -> None:
         raise Failed(refusal(response.error_code, f"removing node {node_id}", response.error_message))
 
 
-async def _ask_to_remove(node_id: int, admin: Admin, staying: Sequence[int]) -> UnregisterBrokerResponse:
+async def _ask_to_remove(
+    request: UnregisterBrokerRequest, admin: Admin, staying: Sequence[int]
+) -> UnregisterBrokerResponse:
     """Ask the nodes that stay, since they can report the outcome."""
     from walrusmq.client.errors import ConnectError
 
-    request, problem = UnregisterBrokerRequest(broker_id=node_id), None
-    for node in staying or (node_id,):
+    problem = None
+    for node in staying or (request.broker_id,):
         try:
             response: UnregisterBrokerResponse = await admin.ask(request, node=node, version=VERSION)
             return response

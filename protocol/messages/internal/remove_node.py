@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import ErrorText, Int16, Int32
+from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import field, message
 
 
@@ -11,6 +11,10 @@ class RemoveNodeRequest:
     """The node to remove."""
 
     node_id: int = field(Int32, "0+")
+    loses_records: bool = field(Bool, "0+", tag=0)
+    """Give up the records that only this node has, if it is dead."""
+    replaced_incarnation: int = field(Int64, "0+", tag=1)
+    """Set by a node that has taken its place. It is only removed if it is dead, and hasn't registered since."""
 
 
 @message(api_key=10008, kind="response", versions="0", flexible="0+")

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from support.image_commands import Applied, create, register
+from support.image_commands import Applied, create, register, roll
 
 from walrusmq.broker.cluster.errors import LastVoter, NoMajorityLeft
-from walrusmq.broker.cluster.removal import MAX_LISTED_PARTITIONS, check_removable
-from walrusmq.broker.metadata.commands import EndSession, UnregisterNode
-from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered
+from walrusmq.broker.cluster.leaving import MAX_LISTED_PARTITIONS, lost_with
+from walrusmq.broker.cluster.removal import check_removable
+from walrusmq.broker.metadata.commands import UnregisterNode
+from walrusmq.broker.metadata.image import ClusterImage, NodeNotRegistered
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import run_to_end
 
 
 def members(*voters: int, learners: tuple[int, ...] = ()) -> Configuration:
@@ -59,14 +61,17 @@ def test_two_removals_in_a_row_cannot_remove_the_last_voter() -> None:
         check_removable(2, applied.image, members(1, 2), {1, 2})
 
 
-def test_the_error_lists_the_partitions_that_only_a_dead_node_holds() -> None:
-    applied = Applied(register(1), register(2), create(1, 3, assigned=(2,)), create(2, assigned=(1,)))
-    applied.apply(EndSession(node_id=2, incarnation=2))
-    with pytest.raises(NodeInUse, match=r"only copy of 3 .*topic-1-0, topic-1-1, topic-1-2\. The records"):
-        check_removable(2, applied.image, members(1, 2, 3), {1, 3})
+def test_the_error_lists_the_offsets_that_only_a_dead_node_holds() -> None:
+    applied = Applied(register(1), register(2), create(1, 2, assigned=(2,)), create(2, assigned=(1,)))
+    for leader in (2, 1, 2):
+        applied.apply(roll(applied.image, next_leader=leader, next_members=[leader]))
+    assert run_to_end(lost_with(applied.image, 2)) == (
+        "2 partitions: topic-1-0 (offsets 0 to 199, 300 and later), topic-1-1 (offsets 0 and later)"
+    )
 
 
 def test_a_long_partition_list_is_truncated() -> None:
     applied = Applied(register(1), register(2), create(1, MAX_LISTED_PARTITIONS + 2, assigned=(2,)))
-    with pytest.raises(NodeInUse, match=r"only copy of 12 partition.* and 2 more\. "):
-        check_removable(2, applied.image, members(1, 2, 3), {1, 3})
+    told = run_to_end(lost_with(applied.image, 2))
+    assert told.startswith("12 partitions: ")
+    assert told.endswith("topic-1-9 (offsets 0 and later) and 2 more")

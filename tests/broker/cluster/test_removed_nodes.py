@@ -18,6 +18,7 @@ from walrusmq.broker.metadata.commands import NEVER_REGISTERED, ResourceType, Se
 from walrusmq.consensus.raft.configuration import AddLearner, PromoteLearners, RemoveMember
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 
@@ -172,8 +173,8 @@ async def test_a_removal_is_retried_with_the_next_controller(
 ) -> None:
     asked = Answers(*answers)
 
-    async def ask(self: Removal, node_id: int) -> Outcome:
-        return asked.of(self, node_id)
+    async def ask(self: Removal, request: RemoveNodeRequest) -> Outcome:
+        return asked.of(self, request.node_id)
 
     monkeypatch.setattr(Removal, "_ask_controller", ask)
     monkeypatch.setattr("walrusmq.broker.cluster.removal.CALL_TIMEOUT_MS", 100)
@@ -189,7 +190,7 @@ async def test_a_removal_is_retried_with_the_next_controller(
 async def test_a_removal_eventually_times_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, always: Outcome, told: str
 ) -> None:
-    async def ask(self: Removal, node_id: int) -> Outcome:
+    async def ask(self: Removal, request: RemoveNodeRequest) -> Outcome:
         return always
 
     monkeypatch.setattr(Removal, "_ask_controller", ask)

@@ -462,7 +462,7 @@ def test_the_most_recently_deleted_topics_are_remembered(monkeypatch: pytest.Mon
 
 
 def test_the_number_of_removed_nodes_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("walrusmq.broker.metadata.appliers.MAX_REMOVED_NODES", 1)
+    monkeypatch.setattr("walrusmq.broker.metadata.node_removal.MAX_REMOVED_NODES", 1)
     applied = Applied(register(1), register(2), register(3), UnregisterNode(node_id=2, incarnation=2))
     refused(applied, UnregisterNode(node_id=3, incarnation=3), PolicyViolation)
 

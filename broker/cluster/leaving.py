@@ -1,0 +1,111 @@
+"""What a node still holds, and the mark that makes the other nodes take it over."""
+
+from __future__ import annotations
+
+import logging
+from typing import NamedTuple
+
+from walrusmq.broker.metadata.commands import MarkLeaving
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.node_removal import offsets_only_on
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.time_slicer import Steps
+
+logger = logging.getLogger("walrusmq.cluster")
+
+ASKED_FOR_S = 30.0
+"""A node stops leaving after this long without a request. Data that has already moved doesn't move back."""
+MAX_LISTED_PARTITIONS = 10
+MAX_LISTED_RANGES = 3
+"""How many partitions a refusal lists, and how many ranges of offsets for each. The rest are only counted."""
+
+
+class Held(NamedTuple):
+    """The segments that name a node."""
+
+    led: int
+    followed: int
+    sealed: int
+    size_bytes: int
+
+    def __str__(self) -> str:
+        followed = f"{self.followed} that it follows, " if self.followed else ""
+        return (
+            f"{counted(self.led, 'partition')} that it leads, {followed}"
+            f"{counted(self.sealed, 'sealed segment')} with {self.size_bytes / 1e6:.1f} MB"
+        )
+
+
+def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
+    """What a live node must hand over before it is removed."""
+    led = followed = sealed = size_bytes = 0
+    for _, _, partition in list(image.partitions()):
+        led += partition.open.leader == node_id
+        followed += node_id in partition.open.members[1:]
+        sizes = [segment.size_bytes for segment in partition.sealed if node_id in segment.members]
+        sealed += len(sizes)
+        size_bytes += sum(sizes)
+        yield
+    return Held(led, followed, sealed, size_bytes)
+
+
+def lost_with(image: ClusterImage, node_id: int) -> Steps[str]:
+    """The partitions and offsets that may be lost with a node, in words. Empty if there are none."""
+    listed, count = [], 0
+    for topic, index, partition in list(image.partitions()):
+        if ranges := offsets_only_on(image, partition, (node_id,)):
+            count += 1
+            if count <= MAX_LISTED_PARTITIONS:
+                offsets = _some([str(each) for each in ranges[:MAX_LISTED_RANGES]], len(ranges))
+                listed.append(f"{topic.name}-{index} (offsets {offsets})")
+        yield
+    return f"{counted(count, 'partition')}: {_some(listed, count)}" if count else ""
+
+
+def _some(listed: list[str], count: int) -> str:
+    return ", ".join(listed) + (f" and {count - len(listed)} more" if count > len(listed) else "")
+
+
+def counted(number: int, noun: str) -> str:
+    """The number with its noun, in the singular or the plural."""
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+class LeavingMarks:
+    """The controller keeps a node marked for as long as its removal keeps being requested."""
+
+    def __init__(self, parts: NodeParts, tasks: Tasks) -> None:
+        self._clock = parts.clock
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._tasks = tasks
+        self._asked_s: dict[int, float] = {}
+        self._term = 0
+
+    async def keep(self, node_id: int) -> None:
+        """Mark the node, or keep its mark. Raises as `Proposer.propose`."""
+        self._asked_s[node_id] = self._clock.monotonic()
+        if not self._image.nodes[node_id].is_leaving:
+            await self._proposer.propose(MarkLeaving(node_id=node_id, is_leaving=True))
+            logger.info("node %d is leaving the cluster: the others take over its partitions and segments", node_id)
+
+    def on_change(self) -> None:
+        """Clear the marks that nobody has asked for. Another controller may have been asked until this one's term."""
+        now_s = self._clock.monotonic()
+        if self._term != self._proposer.log.term:
+            self._term = self._proposer.log.term
+            self._asked_s.clear()
+        for node in self._image.nodes.values():
+            if node.is_leaving and now_s >= self._asked_s.setdefault(node.id, now_s) + ASKED_FOR_S:
+                del self._asked_s[node.id]
+                self._tasks.run(self._clear(node.id), f"keeping node {node.id}")
+
+    async def _clear(self, node_id: int) -> None:
+        try:
+            await self._proposer.propose(MarkLeaving(node_id=node_id, is_leaving=False))
+        except KafkaError as error:
+            logger.info("node %d is still marked as leaving: %s", node_id, error)
+        else:
+            logger.info("node %d stays in the cluster: nobody asks for its removal any more", node_id)

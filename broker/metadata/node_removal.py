@@ -1,0 +1,135 @@
+"""What the removal of a node would lose, and what `RemoveNode` does to the cluster image."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from dataclasses import replace
+from itertools import cycle
+from typing import NamedTuple
+
+from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
+from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
+from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
+from walrusmq.protocol.errors import PolicyViolation
+from walrusmq.runtime.time_slicer import Steps
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+
+MAX_REMOVED_NODES = 65_536
+"""How many removed ids are kept to prevent reuse. Each stands for a lost disk or a command, so no cluster gets near."""
+GAP_OFFSETS = 2**31
+"""More offsets than a segment can have. Nobody knows how many of them a lost open segment has used."""
+
+
+class Offsets(NamedTuple):
+    """A range of offsets. That of an open segment has no known end."""
+
+    first: int
+    end: int | None
+
+    def __str__(self) -> str:
+        return f"{self.first} and later" if self.end is None else f"{self.first} to {self.end - 1}"
+
+
+def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Container[int]) -> list[Offsets]:
+    """The offsets whose records may be lost with these nodes. A shared open segment is safe with any witness."""
+    ranges = [
+        Offsets(max(segment.first_offset, partition.log_start_offset), segment.end_offset)
+        for segment in partition.sealed
+        if segment.size_bytes and all(holder in gone for holder in segment.members)
+    ]
+    opened = partition.open
+    if any(member in gone for member in opened.members):
+        witnesses = image.witnesses(partition) if opened.is_shared else ()
+        if all(witness in gone for witness in witnesses):
+            ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset), None))
+    merged: list[Offsets] = []
+    for each in ranges:
+        if merged and merged[-1].end == each.first:
+            merged[-1] = Offsets(merged[-1].first, each.end)
+        else:
+            merged.append(each)
+    return merged
+
+
+def check_registration(image: ImageState, node_id: int, incarnation: int) -> None:
+    """Raise a KafkaError unless this incarnation of the node can be forgotten."""
+    if node_id in image.nodes:
+        check_incarnation(image, node_id, incarnation)
+    elif incarnation != NEVER_REGISTERED or node_id in image.removed_nodes:
+        raise NodeNotRegistered(f"node {node_id} isn't registered")
+    if len(image.removed_nodes) >= MAX_REMOVED_NODES:
+        raise PolicyViolation(f"{MAX_REMOVED_NODES} nodes have already been removed")
+
+
+def forget_node(image: ImageState, node_id: int) -> None:
+    """Drop the node's registration, for good."""
+    image.nodes.pop(node_id, None)
+    image.node_configs.pop(str(node_id), None)
+    image.removed_nodes.add(node_id)
+
+
+def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[None]:
+    """Apply the command. Only the last step changes the image."""
+    node_id = command.node_id
+    check_registration(image, node_id, command.incarnation)
+    may_lose = command.loses_records and not image.is_live(node_id)
+    heirs = cycle(node_set(image, [each for each in command.heirs if each != node_id], "the heirs"))
+    changes: list[tuple[PartitionImage, PartitionImage]] = []
+    for topic, number, partition in image.partitions():
+        if not may_lose and offsets_only_on(image, partition, (node_id,)):
+            raise NodeInUse(f"node {node_id} holds the only copy of records of {topic.name}-{number}")
+        changed = yield from _without(image, topic, partition, node_id, heirs)
+        if changed is not None:
+            changes.append((partition, changed))
+    for partition, changed in changes:
+        image.sealed_segment_count += len(changed.sealed) - len(partition.sealed)
+        image.led_counts[partition.open.leader] -= 1
+        image.led_counts[changed.open.leader] += 1
+        partition.assigned, partition.sealed = changed.assigned, changed.sealed
+        partition.open, partition.member_incarnations = changed.open, changed.member_incarnations
+    image.led_counts = +image.led_counts
+    forget_node(image, node_id)
+
+
+def _without(
+    image: ImageState, topic: TopicImage, partition: PartitionImage, node_id: int, heirs: Iterator[int]
+) -> Steps[PartitionImage | None]:
+    """The partition without the node, or None if it doesn't change."""
+    sealed: list[SealedSegment] = []
+    is_named = node_id in partition.assigned or node_id in partition.open.members
+    for segment in partition.sealed:
+        if node_id not in segment.members:
+            sealed.append(segment)
+            continue
+        is_named = True
+        if holders := [each for each in segment.members if each != node_id]:
+            sealed.append(replace(segment, members=image.share(holders), version=segment.version + 1))
+        yield
+    yield
+    if not is_named:
+        return None
+    changed = replace(partition, sealed=sealed)
+    assigned = [each for each in partition.assigned if each != node_id]
+    members = [each for each in partition.open.members if each != node_id and each in image.nodes]
+    if not members:
+        leader = next((each for each in assigned if image.is_live(each)), None)
+        members = [next(heirs) if leader is None else leader]
+        changed.open = _after_gap(image, topic, partition, members[0])
+        changed.member_incarnations = incarnations_of(image, changed.open.members)
+        assigned = list(dict.fromkeys([*members, *assigned]))
+    changed.assigned = image.share(assigned or members[:1])
+    return changed
+
+
+def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, leader: int) -> OpenSegment:
+    """The segment that follows a lost one. One id is skipped, because the lost leader may have offered it."""
+    lost = partition.open
+    return OpenSegment(
+        id=lost.id + 2,
+        leader=leader,
+        leader_epoch=max(lost.leader_epoch + 1, lost.id + 1, topic.epoch_floor),
+        first_offset=max(lost.first_offset, partition.log_start_offset) + GAP_OFFSETS,
+        members=image.share([leader]),
+    )

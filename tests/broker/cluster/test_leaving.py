@@ -1,0 +1,57 @@
+"""The removal of a node that holds records, live or dead."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, create_topic
+from support.embedded_clusters import leading, others, put, roll, three_nodes
+from support.reading import read_compacted
+from support.waiting import until
+
+from walrusmq.broker.cluster import leaving
+from walrusmq.protocol.errors import ErrorCode
+
+pytestmark = pytest.mark.slow
+
+
+async def test_a_dead_nodes_records_are_given_up_only_on_request_and_after_its_lease(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, lease_ms=1500) as nodes:
+        one, two, three = nodes
+        async with await Wire.to(one) as wire:
+            await create_topic(wire, "t")
+        for leader in (3, 2, 3):
+            await roll(nodes, "t", leader)
+            last_offset = await put(nodes, "t", b"on %d" % leader)
+        valid_until_s = three.cluster.registration.session.valid_until_s
+        await three.kill()
+        await until(lambda: not one.image.is_live(3))
+
+        code, message = await two.cluster.remove_node(3)
+        assert code == ErrorCode.POLICY_VIOLATION
+        assert "t-0 (offsets 0 to 0, 2 and later)" in message
+        assert "--lose-records" in message
+        code, _ = await two.cluster.remove_node(3, loses_records=True)
+        assert code == ErrorCode.REASSIGNMENT_IN_PROGRESS or one.clock.monotonic() > valid_until_s
+        if code:
+            await until(lambda: others(one).controller.has_no_lease(3))
+            assert await two.cluster.remove_node(3, loses_records=True) == (ErrorCode.NONE, "")
+
+        assert await put([one, two], "t", b"new") > last_offset
+        async with await Wire.to(leading([one, two], "t")) as wire:
+            assert [record.value for record in await read_compacted(wire, "t", max_wait_ms=500)] == [b"on 2", b"new"]
+
+
+async def test_a_live_node_stays_once_nobody_asks_for_its_removal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with three_nodes(tmp_path) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await create_topic(wire, "t", 3)
+        code, message = await nodes[1].cluster.remove_node(3)
+        assert code == ErrorCode.REASSIGNMENT_IN_PROGRESS
+        assert "is handing over its data" in message
+        assert nodes[0].image.nodes[3].is_leaving
+        monkeypatch.setattr(leaving, "ASKED_FOR_S", 0.0)
+        await until(lambda: not nodes[0].image.nodes[3].is_leaving)
