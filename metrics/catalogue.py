@@ -143,7 +143,8 @@ HELD_BYTES = Metric("walrus_held_bytes", Kind.GAUGE, "Disk used by this node's o
 ROLLOVERS = Metric(
     "walrus_segment_rollovers_total",
     Kind.COUNTER,
-    "Segments sealed by this node, by reason: entries, bytes, age, manual, drain, rebalance, leaving, recovery.",
+    "Segments sealed by this node, by reason: entries, bytes, age, manual, drain, rebalance, leaving, recovery, "
+    "leader_lost, replica_lost, replica_gained, reassigned.",
     ("reason",),
 )
 
@@ -184,6 +185,9 @@ DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk t
 
 RETENTION_SEGMENTS = Metric(
     "walrus_retention_removed_segments_total", Kind.COUNTER, "Segments that retention removed from partitions led here."
+)
+REPLICATED_BYTES = Metric(
+    "walrus_replicated_bytes_total", Kind.COUNTER, "Bytes of batches that this node has sent to followers."
 )
 RETENTION_BYTES = Metric(
     "walrus_retention_removed_bytes_total", Kind.COUNTER, "Bytes that retention removed from partitions led here."

@@ -20,7 +20,20 @@ from walrusmq.metrics import catalogue
 from walrusmq.metrics.catalogue import CATALOGUE, Metric
 
 #: These series are there from the start. Prometheus misses the first event of a series that begins at 1.
-ROLLOVER_REASONS = ("entries", "bytes", "age", "manual", "drain", "rebalance", "leaving", "recovery")
+ROLLOVER_REASONS = (
+    "entries",
+    "bytes",
+    "age",
+    "manual",
+    "drain",
+    "rebalance",
+    "leaving",
+    "recovery",
+    "leader_lost",
+    "replica_lost",
+    "replica_gained",
+    "reassigned",
+)
 LEASE_KINDS = ("granted", "revoked", "expired")
 
 
@@ -81,6 +94,7 @@ class Metrics:
     entries_appended: int = _value_of(catalogue.ENTRIES_APPENDED)
     bytes_appended: int = _value_of(catalogue.BYTES_APPENDED)
     retention_segments: int = _value_of(catalogue.RETENTION_SEGMENTS)
+    replicated_bytes: int = _value_of(catalogue.REPLICATED_BYTES)
     retention_bytes: int = _value_of(catalogue.RETENTION_BYTES)
     compaction_bytes: int = _value_of(catalogue.COMPACTION_BYTES)
     compactions: int = _value_of(catalogue.COMPACTIONS)

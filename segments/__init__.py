@@ -2,6 +2,7 @@
 
 - Appending: ``append_queue`` is the entry point. ``preparation`` unpacks, ``partition`` checks the ``lease`` and
   writes, and ``commit`` syncs. ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
+- Following: ``follower_logs`` has a ``follower_log`` for each open segment of another leader. ``offers`` has the next.
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
   its ``segment`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other

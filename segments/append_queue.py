@@ -1,9 +1,9 @@
 """The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
 A batch waits while a thread checks or unpacks it, while the partition's segment is being sealed or gets its file, and
-while the disk is slow. Later batches for the partition queue up behind it, with two exceptions. Unpacking delays only
-the same sender's batches, so that other clients don't pay for it. And after a leader change, a batch that has overtaken
-its producer's earlier ones steps aside until the previous leader has handed them over.
+while the disk or a follower is slow. Later batches for the partition queue up behind it, with two exceptions. Unpacking
+delays only the same sender's batches, so that other clients don't pay for it. And after a leader change, a batch that
+has overtaken its producer's earlier ones steps aside until the previous leader has handed them over.
 
 Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
 """
@@ -195,15 +195,16 @@ class AppendQueue:
                 handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each)))
         return handed_over
 
-    def refuse(self, partition: Partition, why: str) -> None:
+    def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
         line = self._lines.setdefault(partition, _PartitionQueue(partition))
-        line.refusal = partial(KafkaStorageError, why)
+        line.refusal = partial(kind, why)
         self._soon(line)
 
     async def stop(self) -> None:
         """Append the queued batches, refuse those that wait for a segment, and stop the threads."""
         for line in self._lines.values():
+            line.partition.is_held = False
             if not line.partition.is_open and line.refusal is None:
                 line.refusal = partial(NotLeaderOrFollower, "the node is shutting down: nothing was written")
             self._soon(line)
@@ -217,6 +218,8 @@ class AppendQueue:
         """Whether the batch can be appended now. Also records whether later ones can skip this check."""
         if partition.is_gone:
             raise partition.gone()
+        if partition.is_held:
+            return False
         if partition in self._lines or not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
             return False
         config = partition.config
@@ -321,6 +324,8 @@ class AppendQueue:
         partition = line.partition
         while line.ready and not line.is_writing:
             if not (partition.is_open or partition.is_gone or line.refusal):
+                return
+            if partition.is_open and partition.is_held:
                 return
             if partition.is_open and partition.log.lacks_file:
                 self._make_file(line)

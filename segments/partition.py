@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, final
+from typing import NamedTuple, Protocol, final
 
 from walrusmq.protocol.errors import (
     InvalidTimestamp,
@@ -43,7 +43,7 @@ from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, Timesta
 from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.preparation import time_to_check
 from walrusmq.segments.reading import ReadEnds
-from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
 from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 
@@ -77,6 +77,26 @@ ValidatedBatch = tuple[int, int, int, int, int, int, int]
 log append time, and the producer's id, epoch and first sequence number."""
 
 
+Mark = tuple[int, int, int]
+"""A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
+
+
+class Followers(Protocol):
+    """The other members of a shared segment, as its leader sees them."""
+
+    copied: Mark
+    """How far all of them have acknowledged the log. They call `Partition.raise_high_watermark` when it moves."""
+
+    def send(self, batch: memoryview) -> None:
+        """Send them the batch that has just become the log's last."""
+
+    def report_failed_sync(self) -> None:
+        """Have the segment fenced. They may have acknowledged batches that the leader has lost."""
+
+    def close(self) -> None:
+        """The segment was sealed or fenced."""
+
+
 class Partition(PartitionLog):
     """Made by `SegmentStore.open_partition`."""
 
@@ -84,6 +104,7 @@ class Partition(PartitionLog):
         "_after_max_ms",
         "_before_max_ms",
         "_flush_offset",
+        "_for_followers",
         "_is_deleted",
         "_lease",
         "_max_message_bytes",
@@ -92,7 +113,9 @@ class Partition(PartitionLog):
         "_syncs_each",
         "_why_gone",
         "acknowledgements",
+        "followers",
         "is_gone",
+        "is_held",
         "is_open",
         "next_producers",
         "on_full",
@@ -137,7 +160,12 @@ class Partition(PartitionLog):
         """The metadata of the open segment once `seal` (in `sealing`) has found it."""
         self.next_producers: Snapshot | None = None
         """The producer state at the next segment's first offset, if `seal` couldn't write it."""
+        self.followers: Followers | None = None
+        """Set for each shared segment, before its first append."""
+        self.is_held = False
+        """Whether batches must wait, because a follower is far behind."""
         self.acknowledgements = Acknowledgements()
+        self._for_followers = Acknowledgements()
         self._flush_offset = log.end_offset
         self.config = config
 
@@ -157,10 +185,15 @@ class Partition(PartitionLog):
         self._never_syncs = (
             config.durability is Durability.NEVER and config.flush_messages == FOREVER == config.flush_ms
         )
-        self._syncs_each = config.effective_durability is Durability.BATCH
+        self._syncs_each = config.effective_durability is Durability.BATCH or self.log.segment.is_synced
         self.thresholds = Thresholds(config, self.log)
         if self in self.shared.refused_writes:
             self.thresholds.ms = AT_ONCE
+
+    @property
+    def may_be_deposed(self) -> bool:
+        """Whether another member may have taken over. This node's ends and groups would then be out of date."""
+        return self.followers is not None and not self._lease.is_valid
 
     def append(self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER) -> Appended:
         """Write one batch, as a producer sent it, at the end; its base offset and epoch are patched in place.
@@ -185,7 +218,7 @@ class Partition(PartitionLog):
             raise self.write_failed(validated, error, now_ms) from error
         if perf_counter() - started > SLOW_WRITE_S:
             self.shared.slow_writes.note(self, perf_counter() - started)
-        return self.finish_append(validated, now_ms, sender)
+        return self.finish_append(batch, validated, now_ms, sender)
 
     def validate(self, batch: memoryview, now_ms: int, is_checked: bool = False) -> ValidatedBatch | Appended:
         """Check a batch and patch its header for the end of the log. For a duplicate, return the original's offsets.
@@ -226,7 +259,9 @@ class Partition(PartitionLog):
         pack_place(batch, 0, self.log.end_offset, length, self.leader_epoch)
         return size, last_delta + 1, max_timestamp, append_time_ms, producer_id, epoch, sequence
 
-    def finish_append(self, validated: ValidatedBatch, now_ms: int, sender: int) -> tuple[int, int, int, bool]:
+    def finish_append(
+        self, batch: memoryview, validated: ValidatedBatch, now_ms: int, sender: int
+    ) -> tuple[int, int, int, bool]:
         """Make a written batch part of the log, and return the fields of `Appended`."""
         size, entries, max_timestamp, append_time_ms, producer_id, epoch, sequence = validated
         log = self.log
@@ -240,6 +275,11 @@ class Partition(PartitionLog):
         thresholds = self.thresholds
         if end_offset >= thresholds.offset or log.position >= thresholds.position or now_ms >= thresholds.ms:
             self._passed_threshold(now_ms)
+        if self.followers is not None:
+            self.followers.send(batch)
+            if not self._syncs_each:
+                self._sync_later(end_offset)
+                return base_offset, end_offset, append_time_ms, False
         if self._syncs_each:
             self.shared.commit.request(log, self._synced)
             return base_offset, end_offset, append_time_ms, False
@@ -255,6 +295,8 @@ class Partition(PartitionLog):
         *_, producer_id, epoch, sequence = validated
         self.shared.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
+        if self.followers is not None and self.is_open and self.on_full is not None:
+            self.on_full(self, "replica_lost")
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
         if producer_id >= 0:
             self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
@@ -268,6 +310,44 @@ class Partition(PartitionLog):
                 self.producers.refuse(header.producer_id, header.producer_epoch, header.base_sequence, error, now_ms)
 
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
+        """Like `when_synced`. In a shared segment, wait until all members have acknowledged that much."""
+        if self.followers is None:
+            self.when_synced(end_offset, callback)
+        elif end_offset <= self.high_watermark:
+            callback(None)
+        else:
+            self._for_followers.add(end_offset, callback)
+
+    def raise_high_watermark(self) -> None:
+        """In a shared segment: move it to the lowest end that all members have acknowledged."""
+        assert self.followers is not None
+        log, lowest = self.log, self.followers.copied
+        if self._syncs_each and log.synced_offset < lowest[0]:
+            lowest = log.synced_offset, log.synced_position, log.synced_max_timestamp
+        self._acknowledge(lowest)
+
+    def _acknowledge(self, mark: Mark) -> None:
+        if mark[0] > self.high_watermark:
+            self.high_watermark, self.high_position, self.high_timestamp = mark
+            self._for_followers.release(mark[0])
+            if self._watchers:
+                self.notify()
+
+    def was_sealed(self, sealed: SealedSegment) -> None:
+        """The seal of a shared segment is recorded: enough nodes hold all of it, though a member may not."""
+        if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
+            self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
+
+    def give_up_waiting(self, error: KafkaError) -> None:
+        """Answer the producers of the batches that not all members have. Those stay, and may become visible."""
+        self._for_followers.fail(error)
+
+    def _end_stream(self) -> None:
+        followers, self.followers, self.is_held = self.followers, None, False
+        if followers is not None:
+            followers.close()
+
+    def when_synced(self, end_offset: int, callback: Acknowledged) -> None:
         """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
         It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
@@ -276,7 +356,7 @@ class Partition(PartitionLog):
             callback(self.unacknowledged())
         elif end_offset <= self.log.synced_offset:
             callback(None)
-        elif self.log.is_rewound:
+        elif self.log.is_rewound or (self.followers is not None and self.log.sync_error is not None):
             callback(self.unacknowledged())
         else:
             self.acknowledgements.add(end_offset, callback)
@@ -290,27 +370,33 @@ class Partition(PartitionLog):
         self.is_open = self.takes_directly = False
 
     def sync_soon(self) -> None:
-        """Sync the open segment to its present end, whatever `fsync` says; see `when_acknowledged`."""
+        """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
         self.shared.commit.request(self.log, self._synced)
 
-    def open_next(self, segment: OpenSegment, sealed: SealedSegment) -> None:
-        """The rollover was recorded: `segment` takes the appends from now on."""
+    def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
+        """The rollover was recorded: `segment` takes the appends from now on. None: the empty one left the chain."""
         log = self.log
-        assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.segment.id, log.end_offset, log.position)
-        assert segment.first_offset == sealed.end_offset
-        sealed_log = self.shared.make_sealed_log(log.folder, sealed)
-        sealed_log.adopt(log)
-        self.chain.add(sealed_log)
+        assert segment.first_offset == log.end_offset == self.high_watermark
+        self._end_stream()
+        if sealed is None:
+            log.file.close()
+            self.shared.background.start(f"tidying up {self}", partial(log.folder.remove_empty, [log.segment.id]))
+        else:
+            assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.segment.id, log.end_offset, log.position)
+            sealed_log = self.shared.make_sealed_log(log.folder, sealed)
+            sealed_log.adopt(log)
+            self.chain.add(sealed_log)
         if log.checkpoint_position:
-            work = partial(log.folder.remove_file, sealed.id, CHECKPOINT)
+            work = partial(log.folder.remove_file, log.segment.id, CHECKPOINT)
             self.shared.background.start(f"removing the last checkpoint of {self}", work)
         self.log = self.shared.make_log(log.folder, segment)
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
-        self.high_position = 0
+        self.high_position, self.high_timestamp = 0, NO_TIMESTAMP
         self.read_ends = ReadEnds()
         self._flush_offset = segment.first_offset
         self.leader_epoch = segment.leader_epoch
+        self._syncs_each = self._config.effective_durability is Durability.BATCH or segment.is_synced
         self.thresholds = Thresholds(self._config, self.log)
         self.sealed = None
         self.is_open = True
@@ -325,7 +411,9 @@ class Partition(PartitionLog):
         self.chain.close()
         self.producers.clear()
         self.log.file.close()
+        self._end_stream()
         self.acknowledgements.fail(self.unacknowledged())
+        self._for_followers.fail(self.unacknowledged())
         self.notify()
 
     def _stopped(self) -> KafkaError:
@@ -400,7 +488,7 @@ class Partition(PartitionLog):
                     f"a checkpoint of {self}", partial(log.write_checkpoint, blocks, point, snapshot)
                 )
 
-        self.when_acknowledged(point.end_offset, synced)
+        self.when_synced(point.end_offset, synced)
 
     def _sync_later(self, end_offset: int) -> bool:
         """Schedule a sync, and return whether the batch is acknowledged. It waits only if `flush.messages` says so."""
@@ -428,10 +516,14 @@ class Partition(PartitionLog):
             return
         log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
         self._flush_offset = max(self._flush_offset, sync.end_offset)
+        if self.followers is not None:
+            self.raise_high_watermark()
+            self.acknowledgements.release(sync.end_offset)
+            return
         has_moved = sync.end_offset > self.high_watermark
         if has_moved:
             self.high_watermark = sync.end_offset
-            self.high_position = sync.position
+            self.high_position, self.high_timestamp = sync.position, sync.max_timestamp
         self.acknowledgements.release(sync.end_offset)
         if has_moved and self._watchers:
             self.notify()
@@ -440,6 +532,12 @@ class Partition(PartitionLog):
         """Handle a failed sync. The kernel may have dropped pages, so nothing after the last synced end is reliable."""
         log = self.log
         if log.is_rewound:
+            return
+        if self.followers is not None:
+            logger.error("%s: a sync failed (%s): the other members of its open segment take over", self, error)
+            self.stop()
+            self.acknowledgements.fail(self.unacknowledged())
+            self.followers.report_failed_sync()
             return
         if log.has_final_end:
             logger.error("%s: a sync failed (%s): the segment being sealed may be damaged", self, error)

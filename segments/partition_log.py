@@ -46,6 +46,7 @@ class PartitionLog(ABC):
         "_watchers",
         "chain",
         "high_position",
+        "high_timestamp",
         "high_watermark",
         "index",
         "leader_epoch",
@@ -86,6 +87,8 @@ class PartitionLog(ABC):
         """Consumers see nothing at or above it."""
         self.high_position = log.position
         """The high watermark's position in the open log, if it is in that log."""
+        self.high_timestamp = log.indexes.max_timestamp
+        """The open log's largest timestamp below the high watermark, while that is behind its end."""
         self.unloaded: RecoveryPoint | None = None
         """The open segment's state from a clean shutdown, until its first use loads the rest."""
         self.unreadable: UnreadableRanges | None = None
@@ -206,7 +209,7 @@ class PartitionLog(ABC):
         sealed = [segment.max_timestamp for segment in self.chain.sealed if segment.end_offset > self.log_start_offset]
         log = self.log
         is_all_seen = self.high_watermark >= log.end_offset
-        latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else log.synced_max_timestamp, NO_TIMESTAMP)
+        latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else self.high_timestamp, NO_TIMESTAMP)
         return None if latest == NO_TIMESTAMP else await self.offset_for_timestamp(latest)
 
     def check_leader_epoch(self, current_leader_epoch: int) -> None:

@@ -55,11 +55,17 @@ async def _seal(partition: Partition) -> SealedSegment:
         partition.load()
     except KafkaStorageError as error:
         logger.error("%s is sealed without its indexes and producers: %s", partition, error)
-    if partition.config.effective_durability is not Durability.NEVER or partition.acknowledgements:
+    if (
+        partition.config.effective_durability is not Durability.NEVER
+        or partition.acknowledgements
+        or log.segment.is_synced
+    ):
         await _wait_for_sync(partition)
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
         log.has_final_end = True
         shared.commit.request(log, lambda sync: None)
+    if log.segment.is_shared and log.sync_error is not None:
+        raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
     now_ms = shared.clock.now_ms()
     if log.is_rewound:
         await _run(partition, partial(_rebuild, shared.files, log, partition.producers, partition.chain.sealed, now_ms))
@@ -84,7 +90,7 @@ async def _wait_for_sync(partition: Partition) -> None:
             ended.set_result(None)
 
     partition.sync_soon()
-    partition.when_acknowledged(log.end_offset, synced)
+    partition.when_synced(log.end_offset, synced)
     await ended
 
 
@@ -131,18 +137,7 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
 
     If that fails, False is returned along with the metadata.
     """
-    segment = log.segment
-    sealed = SealedSegment(
-        id=segment.id,
-        leader=segment.leader,
-        leader_epoch=segment.leader_epoch,
-        first_offset=segment.first_offset,
-        end_offset=log.end_offset,
-        size_bytes=log.position,
-        max_timestamp=log.indexes.max_timestamp,
-        max_timestamp_offset=max_timestamp_offset(files, log),
-        members=segment.members,
-    )
+    segment, sealed = log.segment, metadata_of(files, log)
     try:
         if blocks is not None:
             log.index_files.write(blocks)
@@ -154,6 +149,22 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
         logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)
         return sealed, False
     return sealed, True
+
+
+def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
+    """On a thread: the metadata of a log that has stopped at its end."""
+    segment = log.segment
+    return SealedSegment(
+        id=segment.id,
+        leader=segment.leader,
+        leader_epoch=segment.leader_epoch,
+        first_offset=segment.first_offset,
+        end_offset=log.end_offset,
+        size_bytes=log.position,
+        max_timestamp=log.indexes.max_timestamp,
+        max_timestamp_offset=max_timestamp_offset(files, log),
+        members=segment.members,
+    )
 
 
 def max_timestamp_offset(files: Files, log: OpenLog) -> int:

@@ -12,6 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
 
+PartitionKey = tuple[bytes, int]
+"""Topic id and partition."""
+
 NO_TIMESTAMP = -1
 """The largest timestamp of a segment whose batches carry none, and the offset that goes with it."""
 
@@ -61,10 +64,12 @@ class OpenSegment:
 def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
     """Whether another node led the partition until the open segment began, or may have.
 
-    The segment before it may not be in the chain: it had no records, or has expired.
+    The segment before it may not be in the chain: it had no records, or has expired. After a failover, even the same
+    leader may lack batches that it had written.
     """
     if sealed and sealed[-1].id == opened.id - 1:
-        return sealed[-1].leader != opened.leader
+        was_shared = opened.is_shared or len(sealed[-1].members) > 1
+        return sealed[-1].leader != opened.leader or (was_shared and sealed[-1].leader_epoch != opened.leader_epoch)
     keeps_epoch = bool(sealed) and sealed[-1].leader_epoch == opened.leader_epoch
     return opened.id > 1 and opened.leader_epoch > 0 and not keeps_epoch
 

@@ -64,7 +64,7 @@ class SlowWrites:
         self._is_slow = False
         self._last_slow_s = 0.0
 
-    def note(self, partition: Partition, seconds: float) -> None:
+    def note(self, partition: object, seconds: float) -> None:
         """A write took longer than `SLOW_WRITE_S`, on the loop or on the thread."""
         self._counters.slow_writes += 1
         if not self._is_slow:
@@ -143,7 +143,7 @@ def _outcome(write: _Write, error: BaseException | None) -> Appended | KafkaErro
         partition.refuse(write.batch, refusal, write.now_ms)
         return refusal
     if error is None:
-        return Appended._make(partition.finish_append(write.placed, write.now_ms, write.sender))
+        return Appended._make(partition.finish_append(write.batch, write.placed, write.now_ms, write.sender))
     partition.log.undo_write()
     if not isinstance(error, OSError):
         raise error

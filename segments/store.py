@@ -14,12 +14,13 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
+from walrusmq.segments.follower_log import FollowerLog
+from walrusmq.segments.follower_logs import FollowerLogs, StoredCopy
 from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
-from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.log.producers import (
     DEFAULT_EXPIRATION_MS,
     Producers,
@@ -31,8 +32,9 @@ from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.offers import Offers
 from walrusmq.segments.partition import Partition
-from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment, is_taken_over
+from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over
 from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.slow_writes import SlowWrites
 from walrusmq.segments.stamps import STAMP_FILES
@@ -42,9 +44,6 @@ logger = logging.getLogger("walrusmq.segments")
 
 STOP_REMOVALS_S = 0.5
 """How long a stop keeps removing the folders of deleted topics. The next start removes the rest."""
-
-PartitionKey = tuple[bytes, int]
-"""Topic id and partition."""
 
 
 class SegmentStore:
@@ -75,6 +74,9 @@ class SegmentStore:
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
+        self._offers = Offers(shared)
+        self.followed = FollowerLogs(shared, lambda key: self._found.add(folder_name(*key)))
+        self.followed.expiration_ms = producer_id_expiration_ms
         self._has_lost_power = True
         self.is_restored = False
         self._found: set[str] = set()
@@ -116,10 +118,17 @@ class SegmentStore:
             partition.stop()
             if not partition.log.is_rewound and partition.log.synced_offset < partition.log.end_offset:
                 partition.sync_soon()
+        for _, follower in self.followed:
+            follower.stop()
+            await follower.written()
+            if follower.log.synced_position < follower.log.position:
+                follower.sync_soon()
         await shared.commit.stop()
         await shared.background.run(partial(_write_ends, self.files, self.folder, *self._ends()))
         for partition in self:
             partition.leave()
+        for key, _ in self.followed:
+            self.followed.end(key)
         self.held.close()
         await shared.stop()
 
@@ -127,12 +136,13 @@ class SegmentStore:
         """The index blocks still to write, and the end of each open segment whose end is certain."""
         points: Points = {}
         blocks = []
-        for partition in self:
-            point = _final_point(partition)
+        logs = [(key, each.log, each.producers, each.unloaded) for key, each in self._partitions.items()]
+        logs += [(key, each.log, each.producers, None) for key, each in self.followed]
+        for key, log, producers, unloaded in logs:
+            point = unloaded or _final_point(log, producers, self.shared.clock.now_ms())
             if point is not None:
-                points[partition.topic_id, partition.index] = point
-                log = partition.log
-                if partition.unloaded is None and log.index_files.are_behind(log.position):
+                points[key] = point
+                if unloaded is None and log.index_files.are_behind(log.position):
                     blocks.append((log.index_files, log.index_files.take(log.indexes, log.position, log.end_offset)))
         return blocks, points
 
@@ -166,11 +176,13 @@ class SegmentStore:
         folder = self.own_folder(topic, topic_id, index)
         log = self.shared.make_log(folder, open_segment)
         producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
-        if self.is_restored and key not in self._clean_points:  # else another node has offered the segment since
+        offered = self._offers.open(key, folder, open_segment)
+        if self.is_restored and offered is None:
             producers.restored_offset = open_segment.first_offset
         elif is_taken_over(sealed, open_segment):
             producers.await_hand_over(self.shared.clock.now_ms())
         point = self._clean_points.pop(key, None)
+        point = offered or point
         recovery = None
         if point is not None and (log.ends_at(point) or self._is_missing(log, point)):
             log.resume(point)
@@ -193,7 +205,7 @@ class SegmentStore:
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
         """Whether `found_segments` must be asked. After a clean stop, only if compaction may have replaced logs."""
         point = self._clean_points.get((topic_id, index))
-        was_clean = point is not None and point.is_about(segment)
+        was_clean = (point is not None and point.is_about(segment)) or self._offers.has((topic_id, index), segment.id)
         return self.has_files(topic_id, index) and (is_compacted or not was_clean)
 
     def found_segments(self, topic: str, topic_id: bytes, index: int) -> FoundSegments:
@@ -233,22 +245,50 @@ class SegmentStore:
     async def take_offer(
         self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
     ) -> None:
-        """Store what this node needs to lead a partition's next segment. Raises OSError."""
-        folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
-        snapshot = decode_snapshot(producers)
+        """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error."""
+        key, folder = (topic_id, index), self.own_folder(topic, topic_id, index)
+        in_use = self._partitions.get(key) or self.followed.get(key)
+        folder.is_made |= in_use is not None and in_use.log.folder.is_made
+        await self._offers.take(key, folder, segment_id, first_offset, producers)
+        if folder.is_made:
+            self._found.add(folder_name(topic_id, index))
 
-        def write() -> None:
-            parents = folder.create(folder.file(segment_id, LOG))
-            write_producers(self.files, folder, segment_id, first_offset, snapshot)
-            for parent in parents:
-                self.files.sync_folder(parent)
+    def follow(self, topic: str, key: PartitionKey, segment: OpenSegment, config: LogConfig) -> FollowerLog:
+        """Begin the copy of a segment that another node leads, of which this incarnation is a member."""
+        return self.followed.begin(key, segment, self._stored_copy(topic, key, (), segment), config)
 
-        await self.background.run(write)
-        self._found.add(folder_name(topic_id, index))
-        # so that opening the partition needs no recovery, which would make the event loop wait for the disk
-        self._clean_points[topic_id, index] = RecoveryPoint(
-            segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers
-        )
+    async def recover_copy(
+        self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment, config: LogConfig
+    ) -> FollowerLog:
+        """This node's copy of an open segment that it doesn't lead, however short. Raises KafkaStorageError."""
+        assert self.node_id is not None, "only a cluster has copies"
+        if self.followed.get(key) is None and self._offers.has(key, segment.id) and self.node_id in segment.members:
+            return self.follow(topic, key, segment, config)
+        find = partial(self._stored_copy, topic, key, sealed, segment)
+        return await self.followed.recover(key, segment, find, config, self.node_id)
+
+    def _stored_copy(
+        self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
+    ) -> StoredCopy:
+        folder = self.own_folder(topic, *key)
+        point = self._offers.open(key, folder, segment) or self._clean_points.get(key)
+        return StoredCopy(folder, point, list(filter(self.holds, sealed)), self._has_lost_power)
+
+    def step_down(self, partition: Partition) -> None:
+        """The partition's open segment is fenced. This node is one more member of it."""
+        key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.shared.clock.now_ms()
+        unloaded = partition.unloaded
+        snapshot = partition.producers.snapshot(now_ms) if unloaded is None else decode_snapshot(unloaded.producers)
+        del self._partitions[key]
+        partition.leave(NotLeaderOrFollower)
+        self.followed.add(key, log, snapshot, partition.config).stop()
+
+    def end_copy(self, topic: str, key: PartitionKey, segment_id: int) -> None:
+        """A shared segment was sealed, of which this node may have a copy."""
+        self.followed.end(key)
+        self._clean_points.pop(key, None)
+        if folder_name(*key) in self._found:
+            self.followed.tidy_up(self.folder_of(topic, *key), segment_id)
 
     def release(self, topic_id: bytes, index: int) -> None:
         """Another node leads the partition from now on. The files of its sealed segments stay.
@@ -260,7 +300,8 @@ class SegmentStore:
         folder, last_id = partition.log.folder, partition.log.segment.id
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
-            self.background.start(f"tidying up {folder.path}", partial(folder.remove_empty, [last_id, last_id + 1]))
+            unused = [last_id] if self._offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]
+            self.background.start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
 
     async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
         """Read a sealed segment for the node that leads its partition. Raises as `LocalSegments.read`."""
@@ -278,6 +319,8 @@ class SegmentStore:
     def remove(self, topic_id: bytes, index: int) -> None:
         """The topic was deleted: the partition is gone at once, its files go in the background."""
         name = folder_name(topic_id, index)
+        self.followed.end((topic_id, index))
+        self._offers.forget((topic_id, index))
         partition = self._partitions.pop((topic_id, index), None)
         if partition is not None:
             partition.leave(is_deleted=True)
@@ -319,7 +362,7 @@ class SegmentStore:
 
     def forget_producers_after(self, expiration_ms: int) -> None:
         """Set how long the sequence numbers of idle producers are kept."""
-        self._producer_id_expiration_ms = expiration_ms
+        self._producer_id_expiration_ms = self.followed.expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
 
@@ -392,7 +435,9 @@ class SegmentStore:
         self, log: OpenLog, producers: Producers, sealed: Sequence[SealedSegment], config: LogConfig
     ) -> Recovery:
         now_ms = self.shared.clock.now_ms()
-        scan = LogRecovery(self.files, log, producers, sealed, now_ms, has_lost_power=self._has_lost_power)
+        scan = LogRecovery(
+            self.files, log, producers, list(filter(self.holds, sealed)), now_ms, has_lost_power=self._has_lost_power
+        )
         scan.scan()
         log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
         recovery = scan.recovery
@@ -410,12 +455,9 @@ class SegmentStore:
         return recovery
 
 
-def _final_point(partition: Partition) -> RecoveryPoint | None:
+def _final_point(log: OpenLog, producers: Producers, now_ms: int) -> RecoveryPoint | None:
     """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
-    if partition.unloaded is not None:
-        return partition.unloaded
-    log = partition.log
-    if log.is_rewound or log.synced_offset != log.end_offset or not log.folder.is_durable:
+    if log.sync_error or log.is_rewound or log.synced_offset != log.end_offset or not log.folder.is_durable:
         return None
     try:
         if log.has_leftover:
@@ -423,8 +465,7 @@ def _final_point(partition: Partition) -> RecoveryPoint | None:
     except OSError as error:
         logger.warning("%s couldn't be truncated to its end: %s", log.file.path, error)
         return None
-    now_ms = partition.shared.clock.now_ms()
-    return dataclasses.replace(log.end_point(), producers=encode_snapshot(partition.producers.snapshot(now_ms)))
+    return dataclasses.replace(log.end_point(), producers=encode_snapshot(producers.snapshot(now_ms)))
 
 
 def _write_ends(files: Files, folder: str, blocks: list[tuple[IndexFiles, IndexBlocks]], points: Points) -> None:

@@ -15,13 +15,14 @@ from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
+from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
     from walrusmq.broker.cluster.node_status import Described
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
@@ -39,6 +40,8 @@ class Cluster:
 
     callbacks: ClusterCallbacks
     """Set before the start."""
+    streamed: StreamHandler
+    """Set by one of the functions that load handlers."""
 
     def __init__(self, parts: NodeParts, run: Run) -> None:
         self.internal_address: HostPort | None = None
@@ -180,6 +183,7 @@ class Cluster:
         multi_node = MultiNode(self._parts, self.callbacks, self.registration, self.counters)
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
+        multi_node.handlers.streamed = lambda *arguments: self.streamed(*arguments)
         listening_socket, self._socket = self._socket, None
         if listening_socket is not None:
             asyncio.get_running_loop().remove_reader(listening_socket.fileno())
@@ -200,6 +204,15 @@ class Cluster:
 
             raise PeerUnreachable(f"there is no connection to node {node_id}: this one is alone")
         return await self._multi_node.request(node_id, request, timeout_ms)
+
+    def has_stream(self, node_id: int) -> bool:
+        """Whether batches can be sent to that node now."""
+        return self._multi_node is not None and self._multi_node.peers.transport.is_up(node_id, Purpose.STREAM)
+
+    def stream(self, node_id: int, request: Any) -> asyncio.Future[Any]:
+        """Send batches to a follower. The future may fail with ConnectionLost. Raises NotSent."""
+        assert self._multi_node is not None, "the caller has checked `has_stream`"
+        return self._multi_node.peers.transport.stream(node_id, request)
 
     async def others_have_applied(self) -> None:
         """Wait for the other live nodes to catch up, so that a client sees its change on any of them.

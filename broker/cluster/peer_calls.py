@@ -15,7 +15,7 @@ from walrusmq.broker.cluster.membership import Joined, Joining
 from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, FEATURE_LEVEL
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
@@ -136,6 +136,8 @@ class Peers:
         """Update the connections to match the members in the metadata log."""
         if self._me.incarnation > self.transport.identity.incarnation:
             self.transport.registered(self._me.incarnation)
+        if self._image.feature_level >= COPIES_LEVEL:
+            self.transport.link_streams()
         core = self._proposer.log.core
         members = core.configuration
         if self._introduced and members.member(core.leader) is not None:
@@ -204,6 +206,10 @@ class Peers:
         if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
             raise InvalidRequest(f"node {peer.node_id} isn't a member of the cluster")
         return await self._handlers.handle(request, peer)
+
+    def streamed(self, request: Any, peer: Peer, answer: Callable[[Any], None]) -> None:
+        """Pass a leader's batches on. Only a segment's leader can append to it, so they need no check here."""
+        self._handlers.streamed(request, peer, answer)
 
     def is_expected(self, node_id: int) -> bool:
         """Whether the cluster considers the node live, or it hasn't registered yet."""

@@ -16,8 +16,14 @@ PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
 """Returns the response to a peer's request, or raises a KafkaError to refuse it."""
 
 
+StreamHandler = Callable[[Any, Peer, Callable[[Any], None]], None]
+"""See `Receiver.streamed`."""
+
+
 class PeerHandlers:
     """Handlers by request type."""
+
+    streamed: StreamHandler
 
     def __init__(self) -> None:
         self._handlers: dict[type, PeerHandler] = {}

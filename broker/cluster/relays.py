@@ -51,7 +51,8 @@ class Relays:
 
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to a node, through another one if it can't be reached. Raises NotSent, OutcomeUnknown."""
-        if self._transport.is_up(node_id) or not self._others(node_id):
+        is_small = Purpose.CONTROL in INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].purposes
+        if not is_small or self._transport.is_up(node_id) or not self._others(node_id):
             return await self._transport.request(node_id, request, timeout_ms)
         return await self._relayed(node_id, request, timeout_ms)
 

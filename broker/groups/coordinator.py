@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import logging
 import uuid
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from walrusmq.broker.groups.committed_offsets import CommittedOffsets
@@ -15,7 +15,7 @@ from walrusmq.broker.groups.group_messages import Reply, Store
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, GroupState, bytes_of_group, check_group_id
 from walrusmq.broker.groups.offsets import group_record
 from walrusmq.broker.groups.offsets_log import OffsetsLog
-from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, RolloverSegment
+from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, EndSession, RegisterNode, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -37,6 +37,7 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
 from walrusmq.segments.partition import Partition
+from walrusmq.segments.segment import OpenSegment
 
 logger = logging.getLogger("walrusmq.groups")
 
@@ -84,8 +85,8 @@ class GroupCoordinator:
         """The id of the ``__consumer_offsets`` topic that the loaded state came from."""
         self._tasks = Tasks(logger)
         self._alarms = Alarms(self.now_ms, self._on_alarm, slicer)
-        self._led: dict[int, int] = {}
-        """The partitions whose groups are here or are being loaded, and the ids of their open segments."""
+        self._led: dict[int, OpenSegment] = {}
+        """The partitions whose groups are here or are being loaded, and their open segments."""
         self._one_by_one = asyncio.Lock()
         """Serializes loading and unloading, so that a partition that leaves and returns is unloaded first."""
         self._waiting: dict[Deferred, Any] = {}
@@ -233,7 +234,7 @@ class GroupCoordinator:
         if self._topic_id and (topic is None or topic.id != self._topic_id):
             self._forget_all()
         self._topic_id = topic.id if topic is not None else b""
-        self._follow_leadership()
+        self._follow_leadership(lambda old, new: old == new)  # commits with an unknown outcome may have been sealed
         self.committed.sweep()
 
     def _make(self, group_id: str, owner: str) -> Group:
@@ -278,14 +279,18 @@ class GroupCoordinator:
                 self._forget_all()
             else:
                 self.committed.sweep()
-        elif isinstance(command, RolloverSegment) and command.topic_id == self._topic_id:
-            self._follow_leadership()
+        elif isinstance(command, RegisterNode | EndSession) or (
+            isinstance(command, RolloverSegment) and command.topic_id == self._topic_id
+        ):
+            self._follow_leadership(lambda old, new: old.leader_epoch == new.leader_epoch)
 
-    def _follow_leadership(self) -> None:
-        """Take over the groups of partitions that this node now leads, and forget those that others lead."""
+    def _follow_leadership(self, continues: Callable[[OpenSegment, OpenSegment], bool]) -> None:
+        """Take over the groups of partitions that this node now leads, and forget those that others lead.
+
+        A partition that it still leads is loaded again, unless its open segment ``continues`` the previous one.
+        """
         before, self._led = self._led, self._log.led_segments
-        # if a snapshot skipped a whole segment, another node may have stored commits in it
-        kept = {index for index in before.keys() & self._led.keys() if self._led[index] <= before[index] + 1}
+        kept = {index for index in before.keys() & self._led.keys() if continues(before[index], self._led[index])}
         for index in before.keys() - kept:
             self._log.loading.discard(index)
             self._tasks.run(self._forget_partition(index), f"forgetting the groups of {OFFSETS_TOPIC}-{index}")

@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TopicPlanner
+from walrusmq.broker.metadata.topics import DEFAULT_COUNT, OFFSETS_TOPIC, TopicPlanner
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
@@ -33,6 +33,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
 from walrusmq.segments.commit import Acknowledged
 from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.segment import OpenSegment
 
 logger = logging.getLogger("walrusmq.groups")
 
@@ -91,10 +92,10 @@ class OffsetsLog:
         return [partition for index in indexes if (partition := self._led.get(topic.id, index)) is not None]
 
     @property
-    def led_segments(self) -> dict[int, int]:
-        """The id of the open segment of each partition that this node leads, according to the image."""
+    def led_segments(self) -> dict[int, OpenSegment]:
+        """The open segment of each partition that this node leads, according to the image."""
         partitions = [] if self.topic is None else self.topic.partitions
-        return {index: each.open.id for index, each in enumerate(partitions) if each.open.leader == self._led.node_id}
+        return {index: each.open for index, each in enumerate(partitions) if self._led.leads(each)}
 
     def led(self, index: int) -> Partition | None:
         """The partition if this node leads it."""
@@ -115,6 +116,8 @@ class OffsetsLog:
         partition = self._led.get(topic.id, index)
         if partition is None:
             raise NotCoordinator(f"another node leads {OFFSETS_TOPIC}/{index}")
+        if partition.may_be_deposed:
+            raise NotCoordinator(f"no controller answers, so another node may lead {OFFSETS_TOPIC}/{index} by now")
         return partition
 
     def check_loaded(self, group_id: str) -> None:
@@ -141,7 +144,9 @@ class OffsetsLog:
                 CreatableTopicConfig(name="compression.type", value="producer"),
                 CreatableTopicConfig(name="segment.bytes", value=str(settings.offsets_topic_segment_bytes)),
             ]
-            requested = CreatableTopic(name=OFFSETS_TOPIC, num_partitions=count, replication_factor=1, configs=configs)
+            requested = CreatableTopic(
+                name=OFFSETS_TOPIC, num_partitions=count, replication_factor=DEFAULT_COUNT, configs=configs
+            )
             try:
                 command: CreateTopic = TopicPlanner(self._image, settings).plan(requested, new_topic_id())
                 await self._proposer.propose(command)

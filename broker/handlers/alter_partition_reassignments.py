@@ -97,7 +97,9 @@ def _plan(
         return _Move(topic.id, index, ANY_NODE, outcome)
     if requested.replicas is None:
         raise NothingMoves(f"{name}/{index} doesn't move")
-    (next_leader,) = checked_nodes(index, requested.replicas, node.image)
+    next_leader, *others = checked_nodes(requested.replicas, node.image)
+    if others:
+        raise InvalidReplicaAssignment("a partition can only be moved to one node yet")
     if next_leader == topic.partitions[index].open.leader:
         return None
     if not node.image.is_live(next_leader):

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections import Counter
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.metadata.commands import CreatePartitions, NewPartition
+from walrusmq.broker.metadata.commands import CreatePartitions
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
-from walrusmq.broker.metadata.placement import checked_nodes, places_of_more_partitions
+from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.placement import checked_nodes, new_partition, places_of_more_partitions
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, is_internal
 from walrusmq.broker.server.handling import handles
+from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.topic_configs import syncs_each_batch
 from walrusmq.protocol.errors import (
     InvalidPartitions,
     InvalidReplicaAssignment,
@@ -69,7 +72,7 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     left = MAX_PARTITIONS_PER_REQUEST
     async for requested in context.slicer.each(topics):
         try:
-            planned[requested.name] = command = _grown(requested, context.node.image, left)
+            planned[requested.name] = command = _grown(requested, context.node.image, context.node.settings, left)
             left -= len(command.partitions)
         except PolicyViolation:
             raise
@@ -78,7 +81,7 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     return planned
 
 
-def _grown(requested: CreatePartitionsTopic, image: ClusterImage, limit: int) -> CreatePartitions:
+def _grown(requested: CreatePartitionsTopic, image: ClusterImage, settings: Settings, limit: int) -> CreatePartitions:
     """The command that lets a topic grow by at most ``limit`` partitions.
 
     Raises UnknownTopicOrPartition, InvalidPartitions, InvalidReplicaAssignment or PolicyViolation, in the order in
@@ -110,20 +113,22 @@ def _grown(requested: CreatePartitionsTopic, image: ClusterImage, limit: int) ->
         nodes = places_of_more_partitions(image, topic, added)
     else:
         nodes = [
-            _assigned(index, assignment.broker_ids, topic, image)
+            new_partition(image, _assigned(index, assignment.broker_ids, topic, image))
             for index, assignment in enumerate(requested.assignments, present)
         ]
     return CreatePartitions(
         topic_id=topic.id,
         first_partition=present,
-        partitions=[NewPartition(assigned=each) for each in nodes],
+        partitions=nodes,
         leader_epoch=topic.epoch_floor,
         first_offset=topic.offset_floor,
+        copies=topic.partitions[0].copies,
+        is_synced=len(nodes[0].assigned) > 1 and syncs_each_batch(topic.configs, settings),
     )
 
 
 def _assigned(index: int, requested: list[int], topic: TopicImage, image: ClusterImage) -> list[int]:
-    nodes, replicas = checked_nodes(index, requested, image), len(topic.partitions[0].assigned)
+    nodes, replicas = checked_nodes(requested, image), possible_copies(image, topic.partitions[0].copies)
     if len(nodes) != replicas:
         raise InvalidReplicaAssignment(
             f"partition {index} is assigned to {len(nodes)} nodes, and those of topic {topic.name} have {replicas}"

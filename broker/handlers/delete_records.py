@@ -110,7 +110,7 @@ async def _make_durable(partition: Partition, offset: int) -> None:
         return
     synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     partition.sync_soon()
-    partition.when_acknowledged(offset, settles(synced))
+    partition.when_synced(offset, settles(synced))
     error = await synced
     if error is not None:
         raise error

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import NodeAddress
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.protocol.errors import ErrorCode
 
 NO_LEADER = -1
@@ -31,14 +32,14 @@ class Placements:
         """With ``only_broker``, all partitions are reported on that broker."""
         self._image = image
         self._only_broker = only_broker
-        self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], int], Placement] = {}
+        self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...], int], Placement] = {}
 
     def of(self, partition: PartitionImage) -> Placement:
         """A partition's placement. If its leader is down, it has an error and no leader."""
-        key = (partition.assigned, partition.open.members, partition.open.leader)
+        key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies)
         placement = self._by_nodes.get(key)
         if placement is None:
-            placement = self._by_nodes[key] = self._place(*key)
+            placement = self._by_nodes[key] = self._place(partition)
         return placement
 
     def leader_epoch(self, partition: PartitionImage) -> int:
@@ -48,17 +49,21 @@ class Placements:
         """
         return partition.open.leader_epoch if self._only_broker is None else NO_EPOCH
 
-    def _place(self, assigned: tuple[int, ...], members: tuple[int, ...], leader: int) -> Placement:
-        is_led = self._image.is_live(leader)
-        offline = [node for node in assigned if not self._image.is_live(node)]
+    def _place(self, partition: PartitionImage) -> Placement:
+        """The replicas are the open segment's members, and absent nodes for those that it lacks."""
+        image, members, leader = self._image, partition.open.members, partition.open.leader
+        is_led = image.is_live(leader) and not image.is_fenced(partition)
+        absent = dict.fromkeys(node for node in (*partition.assigned, *sorted(image.nodes)) if node not in members)
+        replicas = [*members, *absent][: max(len(members), possible_copies(image, partition.copies))]
+        in_sync = image.current_members(partition) if partition.open.is_shared else []
+        offline = [node for node in replicas if not image.is_live(node)]
         if self._only_broker is not None:
             leader = self._only_broker.node_id
-            assigned = members = (leader,)
-            offline = [] if is_led else [leader]
+            replicas, in_sync, offline = [leader], [], [] if is_led else [leader]
         return Placement(
             error_code=ErrorCode.NONE if is_led else ErrorCode.LEADER_NOT_AVAILABLE,
             leader_id=leader if is_led else NO_LEADER,
-            replica_nodes=list(assigned),
-            isr_nodes=list(members),
+            replica_nodes=replicas,
+            isr_nodes=in_sync or [leader],
             offline_replicas=offline,
         )

@@ -78,6 +78,8 @@ class RolloverReason(IntEnum):
     RECOVERY = 10
     LEAVING = 11
     """The leader is leaving the cluster. Its sealed segments move too, so this works for any partition."""
+    REASSIGNED = 12
+    """The partition should be on other nodes, or its members should sync differently."""
 
 
 class Loss(IntEnum):

@@ -5,72 +5,77 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, NewPartition
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
-from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.members import is_draining, possible_copies, wanted_members, with_racks_apart
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
 from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicationFactor
 
-#: A partition lives on one node.
-MAX_REPLICAS = 1
+
+def checked_copies(image: ClusterImage, settings: Settings, copies: int) -> int:
+    """The number of copies that a partition gets if it asks for these. Raises InvalidReplicationFactor."""
+    refusal = f"Unable to replicate the partition {copies} time(s): "
+    if copies > len(image.nodes) and not settings.allow_fewer_replicas:
+        raise InvalidReplicationFactor(
+            f"{refusal}The target replication factor of {copies} cannot be reached because only {len(image.nodes)} "
+            "broker(s) are registered. With allow.fewer.replicas=true, the other copies are made as brokers join."
+        )
+    if image.feature_level >= COPIES_LEVEL:
+        return copies
+    if copies > 1:
+        raise InvalidReplicationFactor(
+            f"{refusal}The cluster is at feature level {image.feature_level}, and copies need {COPIES_LEVEL}: upgrade "
+            "all brokers, and leave feature.level.max unset."
+        )
+    return 1
 
 
 def places_of_new_topic(
-    image: ClusterImage, led_counts: Counter[int], topic_id: bytes, replicas: int, partitions: int
-) -> list[list[int]]:
+    image: ClusterImage, led_counts: Counter[int], topic_id: bytes, copies: int, partitions: int
+) -> list[NewPartition]:
     """Assign nodes round-robin, starting with the node that leads the fewest partitions. The id breaks ties.
 
     ``led_counts`` says how many partitions each node leads, and is updated. Raises InvalidReplicationFactor.
     """
     ring = _live_ring(image)
-    if replicas > len(ring):
-        raise InvalidReplicationFactor(
-            f"Unable to replicate the partition {replicas} time(s): The target replication factor of {replicas} "
-            f"cannot be reached because only {len(ring)} broker(s) are registered."
-        )
-    if replicas > MAX_REPLICAS:
-        raise InvalidReplicationFactor(
-            f"Unable to replicate the partition {replicas} time(s): WalrusMQ doesn't replicate partitions yet."
-        )
     minimum = min(led_counts[node] for node in ring)
     starts = [place for place, node in enumerate(ring) if led_counts[node] == minimum]
-    placed = _placed(ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], replicas, range(partitions))
-    led_counts.update(nodes[0] for nodes in placed)
+    placed = _placed(image, ring, starts[int.from_bytes(topic_id[:4]) % len(starts)], copies, range(partitions))
+    led_counts.update(each.assigned[0] for each in placed)
     return placed
 
 
-def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int) -> list[list[int]]:
-    """Assign nodes to new partitions, continuing the topic's round-robin order.
-
-    Raises InvalidReplicationFactor or InvalidReplicaAssignment.
-    """
+def places_of_more_partitions(image: ClusterImage, topic: TopicImage, added: int) -> list[NewPartition]:
+    """Assign nodes to new partitions, continuing the topic's round-robin order. Raises InvalidReplicationFactor."""
     ring = _live_ring(image)
-    replicas = len(topic.partitions[0].assigned)
-    if replicas > len(ring):
-        raise InvalidReplicaAssignment(f"{replicas} replicas need as many nodes, and the cluster has {len(ring)}")
     first = topic.partitions[0].assigned[0]
     start = ring.index(first) if first in ring else 0
     present = len(topic.partitions)
-    return _placed(ring, start, replicas, range(present, present + added))
+    return _placed(image, ring, start, topic.partitions[0].copies, range(present, present + added))
 
 
-def checked_nodes(index: int, nodes: Sequence[int], image: ClusterImage) -> list[int]:
+def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
     """A partition's nodes as assigned by hand. Raises InvalidReplicaAssignment unless all exist, each given once."""
     if not nodes:
         raise InvalidReplicaAssignment("The manual partition assignment includes an empty replica list.")
     twice = next((node for node, count in Counter(nodes).items() if count > 1), None)
     if twice is not None:
         raise InvalidReplicaAssignment(f"The manual partition assignment includes the broker {twice} more than once.")
-    if len(nodes) > MAX_REPLICAS:
-        raise InvalidReplicaAssignment(
-            f"Partition {index} is assigned to {len(nodes)} brokers, but WalrusMQ doesn't replicate partitions yet."
-        )
     for node in nodes:
         if node not in image.nodes:
             raise InvalidReplicaAssignment(
                 f"The manual partition assignment includes broker {node}, but no such broker is registered."
             )
+    if len(nodes) > 1 and image.feature_level < COPIES_LEVEL:
+        raise InvalidReplicaAssignment(f"Several replicas need feature level {COPIES_LEVEL}: upgrade all brokers.")
     return list(nodes)
+
+
+def new_partition(image: ClusterImage, assigned: list[int]) -> NewPartition:
+    """A partition on these nodes. Those that are down aren't members of its first segment, unless all are."""
+    live = [node_id for node_id in assigned if image.is_live(node_id)]
+    return NewPartition(assigned=assigned, members=[] if len(live) == len(assigned) else live or assigned[:1])
 
 
 def next_in_ring(image: ClusterImage, node_id: int) -> list[int]:
@@ -105,7 +110,11 @@ def _live_ring(image: ClusterImage) -> list[int]:
     return ring
 
 
-def _placed(ring: Sequence[int], start: int, replicas: int, partitions: range) -> list[list[int]]:
-    """Place partition 0 at ``start`` in the ring, and each further partition one step later."""
-    places = [[ring[(place + k) % len(ring)] for k in range(replicas)] for place in range(len(ring))]
+def _placed(image: ClusterImage, ring: Sequence[int], start: int, copies: int, partitions: range) -> list[NewPartition]:
+    """Lead partition 0 at ``start`` in the ring, and each further one a step later. Dead nodes are assigned last."""
+    count, staying = possible_copies(image, copies), [node.id for node in image.nodes.values() if not node.is_leaving]
+    places = [
+        new_partition(image, with_racks_apart(image, wanted_members(image, leader, count), staying, count))
+        for leader in ring
+    ]
     return [places[(start + index) % len(ring)] for index in partitions]

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import CreateTopic, NamedValue, NewPartition
-from walrusmq.broker.metadata.placement import checked_nodes, places_of_new_topic
-from walrusmq.broker.settings.topic_configs import check_together, validate
+from walrusmq.broker.metadata.commands import AUTO_COPIES, CreateTopic, NamedValue, NewPartition
+from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, new_partition, places_of_new_topic
+from walrusmq.broker.settings.topic_configs import check_together, syncs_each_batch, validate
 from walrusmq.protocol.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -131,13 +131,20 @@ class TopicPlanner:
         """
         self._check_name(requested.name)
         configs = _checked_configs(requested.configs, self._settings)
-        assigned = self._assigned_by_hand(requested) if requested.assignments else self._placed(requested, topic_id)
+        if requested.assignments:
+            partitions = [new_partition(self._image, nodes) for nodes in self._assigned_by_hand(requested)]
+            copies = len(partitions[0].assigned)
+        else:
+            copies, partitions = self._placed(requested, topic_id)
         return CreateTopic(
             topic_id=topic_id,
             name=requested.name,
-            partitions=[NewPartition(assigned=nodes) for nodes in assigned],
+            partitions=partitions,
             configs=configs,
             leader_epoch=self._image.first_epochs.of(requested.name),
+            copies=copies,
+            is_synced=len(partitions[0].assigned) > 1
+            and syncs_each_batch({each.name: each.value or "" for each in configs}, self._settings),
         )
 
     def _check_name(self, name: str) -> None:
@@ -157,11 +164,13 @@ class TopicPlanner:
             self._names_by_metric_name = {_metric_name(other): other for other in self._image.topics_by_name}
         return self._names_by_metric_name.get(_metric_name(name))
 
-    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> list[list[int]]:
-        """Each partition's nodes."""
+    def _placed(self, requested: CreatableTopic, topic_id: bytes) -> tuple[int, list[NewPartition]]:
+        """The number of copies, and each partition's nodes."""
         replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
-            replicas = self._settings.default_replication_factor
+            name = "offsets.topic.replication.factor"
+            name = name if requested.name == OFFSETS_TOPIC else "default.replication.factor"
+            replicas = self._settings.value(name) if self._settings.is_given(name) else AUTO_COPIES
         elif replicas < 1:
             raise InvalidReplicationFactor("Replication factor must be larger than 0, or -1 to use the default value.")
         partitions = requested.num_partitions
@@ -169,7 +178,8 @@ class TopicPlanner:
             partitions = self._settings.num_partitions
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
-        return places_of_new_topic(self._image, self._led_counts, topic_id, replicas, partitions)
+        copies = checked_copies(self._image, self._settings, replicas)
+        return copies, places_of_new_topic(self._image, self._led_counts, topic_id, copies, partitions)
 
     def _assigned_by_hand(self, requested: CreatableTopic) -> list[list[int]]:
         if requested.replication_factor != DEFAULT_COUNT:
@@ -182,9 +192,7 @@ class TopicPlanner:
         for assignment in requested.assignments:
             if assignment.partition_index in by_index:
                 raise InvalidReplicaAssignment(f"partition {assignment.partition_index} is assigned twice")
-            by_index[assignment.partition_index] = checked_nodes(
-                assignment.partition_index, assignment.broker_ids, self._image
-            )
+            by_index[assignment.partition_index] = checked_nodes(assignment.broker_ids, self._image)
         if set(by_index) != set(range(len(by_index))):
             raise InvalidReplicaAssignment("partitions should be a consecutive 0-based integer sequence")
         assigned = [by_index[index] for index in range(len(by_index))]

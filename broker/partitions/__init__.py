@@ -4,6 +4,8 @@
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
   The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
   ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
+- With several copies: ``shared_segments`` builds the parts. ``member_changes`` starts a rollover when other members are
+  wanted, ``failover`` closes a segment that has lost its leader, and both record the seal through ``seals``.
 - ``retention`` deletes old segments. ``cleaner`` and ``compaction_rounds`` compact, once the leader has all segments.
   ``epoch_ends`` tells consumers where a leader epoch ended.
 - ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.

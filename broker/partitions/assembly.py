@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.decommission import Decommission
     from walrusmq.broker.partitions.sealed_copies import SealedCopies
+    from walrusmq.broker.partitions.shared_segments import SharedSegments
     from walrusmq.segments.folder_use import Restored
+    from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -57,6 +59,10 @@ class PartitionManager:
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
         self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
         self._decommission: Decommission | None = None
+        self._shared: SharedSegments | None = None
+        self._follows_image = False
+        self.led.sharing = self
+        self.rollovers.seals = lambda: self._shared_segments().seals
         cluster.register_handlers(self._peer_handlers)
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
@@ -66,6 +72,7 @@ class PartitionManager:
         self._store.start(is_restored=any(restored))
         for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish, self._stop_decommission):
             opened.push_async_callback(stop)
+        opened.push_async_callback(self._stop_shared_segments)
 
     async def open(self, restored: Restored, folder: DataFolder, opened: AsyncExitStack) -> None:
         """Repair and open the partitions that this node leads, once it has registered."""
@@ -86,6 +93,33 @@ class PartitionManager:
         """Open and close partitions as the image changes."""
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
+        self._follows_image = True
+        image = self._parts.image
+        if self._shared is not None or len(image.nodes) > 1 or image.removed_nodes:
+            self._shared_segments().start()
+
+    def share(self, partition: Partition) -> None:
+        """See `Sharing.share`."""
+        self._shared_segments().stream.share(partition)
+
+    def image_replaced(self) -> None:
+        """See `Sharing.image_replaced`."""
+        if self._shared is not None:
+            self._shared.catch_up()
+
+    def _shared_segments(self) -> SharedSegments:
+        if self._shared is None:
+            from walrusmq.broker.partitions.shared_segments import SharedSegments
+
+            self._shared = SharedSegments(self._parts, self._store, self._cluster, self.led, self.rollovers)
+            if self._follows_image:
+                self._shared.start()
+        return self._shared
+
+    async def _stop_shared_segments(self) -> None:
+        self._follows_image = False
+        if self._shared is not None:
+            await self._shared.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
         """Start the periodic checks, and the care of sealed segments once there are other nodes."""
@@ -149,6 +183,7 @@ class PartitionManager:
 
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
+        handlers |= self._shared_segments().peer_handlers()
         copy_reads = CopyReads(self._store, self._cluster.request)
         return {**handlers, EmptyNodeRequest: decommission.answer, ReadCopyRequest: copy_reads.answer}
 

@@ -42,9 +42,11 @@ async def move_active_partitions(
 
 
 def _may_move(partition: Partition) -> bool:
-    """Whether a partition moves. Compacted ones stay, except ``__consumer_offsets``: a move copies all segments."""
+    """Whether a partition moves. Compacted ones with one copy stay, except ``__consumer_offsets``."""
     config = partition.config
-    return partition.is_open and (config.travels or (config.is_reserved and config.rotates))
+    return partition.is_open and (
+        config.travels or partition.log.segment.is_shared or (config.is_reserved and config.rotates)
+    )
 
 
 def _is_in_use(partition: Partition, store: SegmentStore, now_ms: int) -> bool:

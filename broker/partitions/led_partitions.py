@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
@@ -12,15 +12,19 @@ from walrusmq.broker.metadata.commands import (
     CompactSegment,
     CreateTopic,
     DeleteTopic,
+    EndSession,
     MoveLogStart,
     MoveSegment,
+    RegisterNode,
     ResourceType,
     RolloverSegment,
     SetConfigs,
     SetHolders,
+    UnregisterNode,
 )
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
+from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
@@ -56,6 +60,16 @@ MAX_SHARED_CONFIGS = 1000
 Topic = dict[int, "Partition"]
 
 
+class Sharing(Protocol):
+    """What follows segments with several members. A single node has none, and loads nothing for them."""
+
+    def share(self, partition: Partition) -> None:
+        """Begin to stream a partition's new open segment."""
+
+    def image_replaced(self) -> None:
+        """Called after a snapshot, once the partitions that this node leads have caught up."""
+
+
 class LedPartitions:
     """Two tables for the hot path, by topic name and by topic id, kept in sync with the image.
 
@@ -76,6 +90,7 @@ class LedPartitions:
         "by_id",
         "by_name",
         "is_starting",
+        "sharing",
         "traffic",
     )  # fmt: skip
 
@@ -102,6 +117,8 @@ class LedPartitions:
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
+        self.sharing: Sharing
+        """Set before the start."""
         self.is_starting = False
         """While set, no request of another node opens a partition: its metadata may not match its files yet."""
 
@@ -124,9 +141,13 @@ class LedPartitions:
         if known is None or not 0 <= index < len(known.partitions):
             return None
         partition = self.by_id.get(known.id, {}).get(index)
-        if partition is None and known.partitions[index].open.leader == self._me.node_id and not self.is_starting:
+        if partition is None and self.leads(known.partitions[index]) and not self.is_starting:
             partition = self._open(known, index)
         return partition
+
+    def leads(self, partition: PartitionImage) -> bool:
+        """Whether this node leads the open segment, and that isn't fenced."""
+        return partition.open.leader == self._me.node_id and not self._image.is_fenced(partition)
 
     def successor(self, topic: TopicKey, index: int) -> Successor | None:
         """The new leader to forward to, if this node led the partition until a moment ago (see `pass_on`)."""
@@ -150,6 +171,8 @@ class LedPartitions:
         partition = self.by_name.get(topic, {}).get(index) or self.get(topic, index)
         if partition is None:
             raise self.why_not_led(topic, index)
+        if partition.may_be_deposed:
+            raise NotLeaderOrFollower(f"no controller answers, so another node may lead {partition} by now")
         if current_leader_epoch < NO_EPOCH:
             # as in Kafka, Fetch treats any negative epoch as unset, and so does the partition itself
             raise FencedLeaderEpoch(f"{current_leader_epoch} isn't a valid leader epoch")
@@ -196,20 +219,24 @@ class LedPartitions:
             for index, partition in list(self.by_id.get(topic.id, {}).items()):
                 self._catch_up_with(partition, topic.partitions[index])
         self._open_with_files()
+        self.sharing.image_replaced()
 
     def _catch_up_with(self, partition: Partition, image: PartitionImage) -> None:
         """Catch up one partition. If more than its open segment was sealed, other nodes must have led it meanwhile."""
-        if image.open.leader != self._me.node_id:
+        last = partition.log.segment
+        if image.open.id == last.id and self._image.is_fenced(image):
+            self._step_down(partition)
+            return
+        if image.open.leader != self._me.node_id and not last.is_shared:
             self._hand_over(partition, image.open.leader, 0)
             return
-        if image.open.id > partition.log.segment.id + 1:
+        is_next = image.open.id == last.id + 1 and not last.is_shared and self.leads(image)
+        if image.open.id != last.id and not is_next:
             self._leave(partition)  # and reopen it with the previous leader's producer state
-            for waiting in self._store.appends.hand_over(partition):
-                waiting.done(NotLeaderOrFollower(f"other nodes have led {partition} meanwhile: nothing was written"))
+            self._turn_away(partition, f"{partition} has had other segments meanwhile")
             return
-        if partition.log.segment.id != image.open.id:
-            sealed = next(segment for segment in image.sealed if segment.id == partition.log.segment.id)
-            self._opened_next(partition, image.open, sealed)
+        if is_next:
+            self._opened_next(partition, image.open, next((each for each in image.sealed if each.id == last.id), None))
         partition.move_log_start(image.log_start_offset)
         known = {segment.id: segment for segment in image.sealed}
         for segment in list(partition.chain.sealed):
@@ -233,6 +260,10 @@ class LedPartitions:
                 partition.moved(result)
             case SetHolders() if (partition := self._named_by(command)) is not None:
                 self._replace_sealed(partition, result.old, result.new)
+            case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
+                for partition in self:
+                    if partition.followers is not None:
+                        self._step_down(partition)
             case SetConfigs():
                 self._configure(command)
 
@@ -241,7 +272,7 @@ class LedPartitions:
             has_files = bool(image.sealed) or self._store.has_files(topic.id, index)
             if not has_files or index in self.by_id.get(topic.id, ()):
                 continue
-            if image.open.leader == self._me.node_id:
+            if self.leads(image):
                 self._open(topic, index)
 
     def _open(self, topic: TopicImage, index: int) -> Partition:
@@ -255,6 +286,10 @@ class LedPartitions:
         if partitions is None:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
         partitions[index] = partition
+        if image.open.is_shared:
+            self.sharing.share(partition)
+        if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
+            self._rollovers.begin(partition, "replica_gained")
         return partition
 
     def _delete_topic(self, topic: TopicImage) -> None:
@@ -302,8 +337,10 @@ class LedPartitions:
             if leader == self._me.node_id and self._image.partition(command.topic_id, command.partition).sealed:
                 self.get(command.topic_id, command.partition)  # for retention and compaction, even if no client uses it
             return
+        partition.was_sealed(rolled.sealed)
         if leader == self._me.node_id:
-            self._opened_next(partition, rolled.open, rolled.sealed)
+            is_in_chain = self._image.partition(command.topic_id, command.partition).sealed[-1:] == [rolled.sealed]
+            self._opened_next(partition, rolled.open, rolled.sealed if is_in_chain else None)
         else:
             self._hand_over(partition, leader, index)
 
@@ -320,16 +357,34 @@ class LedPartitions:
 
     def _leave(self, partition: Partition) -> None:
         """Another node leads the partition from now on."""
+        self._forget(partition)
+        self._store.release(partition.topic_id, partition.index)
+
+    def _step_down(self, partition: Partition) -> None:
+        """The open segment is fenced. Its queue isn't handed over, since batches before it may be lost."""
+        self._forget(partition)
+        self._turn_away(partition, f"node {self._me.node_id} no longer leads {partition}")
+        self._store.step_down(partition)
+
+    def _turn_away(self, partition: Partition, why: str) -> None:
+        partition.stop()
+        self.earlier.note_refusals(partition)
+        for waiting in self._store.appends.hand_over(partition):
+            self.earlier.note(partition.topic_id, partition.index, waiting.batch)
+            waiting.done(NotLeaderOrFollower(f"{why}: nothing was written"))
+
+    def _forget(self, partition: Partition) -> None:
         partitions = self.by_id[partition.topic_id]
         del partitions[partition.index]
         self.traffic.closed(partition)
         if not partitions:
             del self.by_id[partition.topic_id], self.by_name[partition.topic]
-        self._store.release(partition.topic_id, partition.index)
 
-    def _opened_next(self, partition: Partition, segment: OpenSegment, sealed: SealedSegment) -> None:
+    def _opened_next(self, partition: Partition, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         self.traffic.closed(partition)
         partition.open_next(segment, sealed)
+        if segment.is_shared:
+            self.sharing.share(partition)
         self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 

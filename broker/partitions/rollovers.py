@@ -1,20 +1,22 @@
 """Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next.
 
-``segments/sealing.py`` does the work on the files.
+``segments/sealing.py`` does the work on the files. With several copies, ``seals`` finds the nodes and records them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.image import StaleIncarnation
+from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.segments.log.producers import encode_snapshot
 from walrusmq.segments.sealing import SegmentGone, seal
@@ -33,14 +35,28 @@ logger = logging.getLogger("walrusmq.rollovers")
 
 #: The delay before retrying a proposal whose outcome is unknown.
 RETRY_S = 0.25
+#: How often a proposal is repeated at once because the nodes have changed.
+MAX_STALE_TRIES = 3
 #: How long a node has to accept the next segment; producers wait meanwhile.
 OFFER_TIMEOUT_MS = 500
 #: The rollover reasons that rotate the leader. For other reasons, the leader stays.
 ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 
 
+class SharedSeals(Protocol):
+    """See `Seals`, which only a cluster loads."""
+
+    async def roll_over(
+        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, leaders: Sequence[int],
+        is_requested: bool,
+    ) -> None: ...  # fmt: skip
+
+
 class Rollovers:
     """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
+
+    seals: Callable[[], SharedSeals]
+    """Set before the start."""
 
     def __init__(
         self,
@@ -99,18 +115,15 @@ class Rollovers:
             return
         if partition.log.is_rewound:  # a failed sync lost records that consumers may have seen, so they must be told
             reason = "recovery"
-        has_failed = False
+        has_failed, stale_tries = False, 0
         while self._is_wanted(partition, sealed.id):
             try:
-                # rebuilt each time, because nodes may have joined, left or restarted
-                leader = await self._next_leader(partition, sealed, self._candidates(partition, reason, requested))
-                why = RolloverReason[reason.upper()]
-                await self._proposer.propose(
-                    rollover_command(self._me, partition.topic_id, partition.index, sealed, why, leader)
-                )
+                await self._record(partition, sealed, reason, requested)
             except KafkaError as error:
                 if not self._is_wanted(partition, sealed.id):
                     return
+                if isinstance(error, StaleIncarnation) and (stale_tries := stale_tries + 1) <= MAX_STALE_TRIES:
+                    continue  # a node that it names has just died or restarted
                 if not has_failed:
                     has_failed = True
                     self._report_failure(partition, sealed, error)
@@ -119,6 +132,17 @@ class Rollovers:
                 await asyncio.sleep(RETRY_S)
             else:
                 self._metrics.count_rollover(reason)
+
+    async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
+        """Choose the nodes anew, because they may have joined, left or restarted. Raises KafkaError."""
+        why, leaders = RolloverReason[reason.upper()], self._candidates(partition, reason, requested)
+        copies = possible_copies(self._image, self._image.partition(partition.topic_id, partition.index).copies)
+        if copies > 1 or partition.log.segment.is_shared:
+            await self.seals().roll_over(partition, sealed, why, leaders, requested is not None)
+            return
+        leader = await self._next_leader(partition, sealed, leaders)
+        command = rollover_command(self._me, partition.topic_id, partition.index, sealed, why, leader)
+        await self._proposer.propose_batched(command)
 
     def _report_failure(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
         """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
@@ -131,19 +155,26 @@ class Rollovers:
             error,
             RETRY_S * 1000,
         )
-        self._appends.refuse(partition, f"{partition} can't open its next segment: {error}")
+        why = f"{partition} can't open its next segment: {error}"
+        if isinstance(error, NotEnoughReplicas):
+            partition.give_up_waiting(NotEnoughReplicasAfterAppend(why))
+            self._appends.refuse(partition, why, NotEnoughReplicas)
+        else:
+            self._appends.refuse(partition, why)
 
     def _is_wanted(self, partition: Partition, segment_id: int) -> bool:
         topic = self._image.topics.get(partition.topic_id)
-        return topic is not None and topic.partitions[partition.index].open.id == segment_id
+        return topic is not None and topic.partitions[partition.index].open.id == segment_id and not partition.is_gone
 
     def _candidates(self, partition: Partition, reason: str, requested: int | None) -> Sequence[int]:
         """The nodes that may lead the next segment, in the order in which they are asked."""
         me = self._me.node_id
         if requested is not None and reason != "recovery":
             return (requested,)
-        if reason in ("leaving", "drain"):
-            return spread_over_others(self._image, me, partition.topic_id, partition.index)
+        members = partition.log.segment.members
+        if reason in ("leaving", "drain") or (len(members) > 1 and partition in partition.shared.refused_writes):
+            others = spread_over_others(self._image, me, partition.topic_id, partition.index)
+            return sorted(others, key=lambda node_id: node_id not in members)
         return next_in_ring(self._image, me) if reason in ROTATING and partition.config.travels else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:

@@ -127,6 +127,11 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
     )
 
 
+def syncs_each_batch(configs: Mapping[str, str], settings: Settings) -> bool:
+    """Whether this node syncs a topic's batches before it acknowledges them."""
+    return log_config(configs, settings).effective_durability is Durability.BATCH
+
+
 def _is_given(name: str, configs: Mapping[str, str], settings: Settings) -> bool:
     return name in configs or settings.is_given(name)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol
 
 from walrusmq.consensus.transport.counters import TransportCounters
@@ -22,6 +23,7 @@ from walrusmq.protocol.messages.internal import (
     INTERNAL_API_BY_KEY,
     PING_KEY,
     RAFT_MESSAGES_KEY,
+    STREAM_KEY,
     InternalApi,
     Purpose,
 )
@@ -29,6 +31,8 @@ from walrusmq.protocol.messages.internal import (
 logger = logging.getLogger("walrusmq.transport")
 
 MAX_ERROR_CHARACTERS = 1000
+STREAM_BUFFER_BYTES = 1 << 22
+"""The stream keeps a buffer that has grown to this size, since the next frame will need it too."""
 
 
 class Owner(Protocol):
@@ -109,6 +113,8 @@ class AcceptedConnection(FramedConnection):
         elif self._hello.peer is not None:
             self.peer = self._hello.peer
             self.limit_frames(self._limits.frame_bytes(self.peer.purpose))
+            if self.peer.purpose is Purpose.STREAM:
+                self._reader.kept_bytes = STREAM_BUFFER_BYTES
             self._acceptor.greeted(self, self.peer)
 
     def _serve(self, frame: memoryview, peer: Peer) -> None:
@@ -121,7 +127,9 @@ class AcceptedConnection(FramedConnection):
         request, end = codec(api.request, peer.version).decode(frame, start.body)
         if end != len(frame):
             raise MalformedMessage(f"{len(frame) - end} bytes follow a {api.name} request")
-        if api.key == PING_KEY:
+        if api.key == STREAM_KEY:
+            self._receiver.streamed(request, peer, partial(self._answer, api, start.correlation_id))
+        elif api.key == PING_KEY:
             self._answer(api, start.correlation_id, api.response())
         elif api.key == RAFT_MESSAGES_KEY:
             self._take_raft_messages(request, api, start, peer)

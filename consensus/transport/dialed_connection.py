@@ -19,7 +19,7 @@ from walrusmq.consensus.transport.errors import (
 )
 from walrusmq.consensus.transport.exchange import Exchange
 from walrusmq.consensus.transport.framed_connection import FramedConnection
-from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_response, request_frame
+from walrusmq.consensus.transport.framing import REQUEST_HEADER_BYTES, read_response, request_frame, request_start
 from walrusmq.consensus.transport.hello import DialerHello, Peer
 from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
@@ -27,13 +27,22 @@ from walrusmq.consensus.transport.outbox import Outbox
 from walrusmq.consensus.transport.raft_messages import message_bytes, to_wire
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, PING_KEY, RAFT_MESSAGES_KEY, InternalApi, Purpose
+from walrusmq.protocol.messages.internal import (
+    INTERNAL_API_BY_KEY,
+    PING_KEY,
+    RAFT_MESSAGES_KEY,
+    STREAM_KEY,
+    InternalApi,
+    Purpose,
+)
 from walrusmq.protocol.messages.internal.ping import PingRequest
 from walrusmq.protocol.schema import schema_of
 
 NO_HELLO = "the connection was closed before the hello was answered (is this a node's internal.listen?)"
 logger = logging.getLogger("walrusmq.transport")
 
+UNCOPIED_BYTES = 1 << 17
+"""From this size on, a system call costs less than a copy."""
 BATCH_BYTES = 1 << 20
 """Raft messages are sent together up to this size. A larger one is sent alone."""
 BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
@@ -190,6 +199,29 @@ class DialedConnection(FramedConnection):
             raise TooMuchOutstanding(f"{self.peer_address} has not answered {self._outstanding[kind]} requests")
         response: asyncio.Future[Any] = self.loop.create_future()
         self._write_request(kind, api, body, response)
+        return response
+
+    def stream(self, request: Any) -> asyncio.Future[Any]:
+        """Like `call`, for StreamBatches. Large parts aren't copied, and the caller limits what is outstanding."""
+        if self._peer is None or self.is_closing:
+            raise PeerUnreachable(f"the connection to {self.peer_address} is closed")
+        api, version = INTERNAL_API_BY_KEY[STREAM_KEY], self._peer.version
+        parts: list[Any] = [b""]
+        codec(api.request, version).encode_parts(request, parts)
+        size_bytes = sum(map(len, parts))
+        if size_bytes + REQUEST_HEADER_BYTES > self._max_frame_bytes or self._is_full(Kind.REQUEST):
+            raise TooMuchOutstanding(f"{self.peer_address} can't take {size_bytes} more bytes")
+        response: asyncio.Future[Any] = self.loop.create_future()
+        correlation_id = self._exchange.begin(Call(Kind.REQUEST, codec(api.response, version), response))
+        self._outstanding[Kind.REQUEST] += 1
+        parts[0] = request_start(STREAM_KEY, version, correlation_id, size_bytes)
+        begin = 0
+        for at in range(len(parts)) if size_bytes >= UNCOPIED_BYTES else ():
+            if len(parts[at]) >= UNCOPIED_BYTES:
+                self.write(b"".join(parts[begin:at]))
+                self.write(parts[at])
+                begin = at + 1
+        self.write(b"".join(parts[begin:]))
         return response
 
     def _is_full(self, kind: Kind) -> bool:

@@ -44,8 +44,12 @@ class RequestStart(NamedTuple):
 
 def request_frame(api_key: int, api_version: int, correlation_id: int, body: bytes) -> bytes:
     """A whole request."""
-    size = REQUEST_HEADER_BYTES + len(body)
-    return _REQUEST_START.pack(size, api_key, api_version, correlation_id, -1, 0) + body
+    return request_start(api_key, api_version, correlation_id, len(body)) + body
+
+
+def request_start(api_key: int, api_version: int, correlation_id: int, body_bytes: int) -> bytes:
+    """What comes before a request's body."""
+    return _REQUEST_START.pack(REQUEST_HEADER_BYTES + body_bytes, api_key, api_version, correlation_id, -1, 0)
 
 
 def response_frame(correlation_id: int, body: bytes) -> bytes:
@@ -74,11 +78,12 @@ class FrameReader:
     The buffer grows as bytes of a frame really arrive: an announced size costs nothing.
     """
 
-    __slots__ = ("_buffer", "_have", "_is_first", "max_frame_bytes")
+    __slots__ = ("_buffer", "_have", "_is_first", "kept_bytes", "max_frame_bytes")
 
     def __init__(self, max_frame_bytes: int) -> None:
         self.max_frame_bytes = max_frame_bytes
         self._buffer = bytearray(FIRST_BUFFER_BYTES)
+        self.kept_bytes = KEPT_BUFFER_BYTES
         self._have = 0
         self._is_first = True
 
@@ -131,8 +136,8 @@ class FrameReader:
         if rest >= PREFIX_BYTES:
             need = PREFIX_BYTES + self._size_at(used)
         size = len(self._buffer)
-        if rest == 0 and size > KEPT_BUFFER_BYTES:
-            size = KEPT_BUFFER_BYTES
+        if rest == 0 and size > self.kept_bytes:
+            size = self.kept_bytes
         elif need > size and rest * 2 > size:
             size = min(need, 2 * size)
         if size != len(self._buffer):

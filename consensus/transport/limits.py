@@ -52,7 +52,7 @@ class TransportLimits:
         match purpose:
             case Purpose.CONTROL:
                 return self.control_frame_bytes
-            case Purpose.REPLICATION:
+            case Purpose.REPLICATION | Purpose.STREAM:
                 return self.replication_frame_bytes
             case Purpose.BULK:
                 return self.bulk_frame_bytes
@@ -95,5 +95,5 @@ class TransportTimes:
                 return self.control_silence_ms
             case Purpose.REPLICATION:
                 return self.replication_silence_ms
-            case Purpose.BULK:
+            case Purpose.BULK | Purpose.STREAM:
                 return self.bulk_silence_ms

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from walrusmq.consensus.raft.types import Message
@@ -17,6 +18,10 @@ class Receiver(Protocol):
 
     async def serve(self, request: Any, peer: Peer) -> Any:
         """Answer a request with a response of its API. Raises KafkaError, whose code and text the peer then gets."""
+        ...
+
+    def streamed(self, request: Any, peer: Peer, answer: Callable[[Any], None]) -> None:
+        """Handle a leader's batches, which are valid until this returns. Call ``answer`` once, now or later."""
         ...
 
     def is_expected(self, node_id: int) -> bool:

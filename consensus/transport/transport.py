@@ -71,6 +71,7 @@ class Transport:
             identity, secret, receiver, self._limits, self._times, self.counters, self._now_ms, self._heard_of
         )
         self._links: dict[int, dict[Purpose, Link]] = {}
+        self._linked: tuple[Purpose, ...] = LINKED
         self._up: set[Link] = set()
         self._ending = Tasks(logger)
         self._dialed: set[DialedConnection] = set()
@@ -132,7 +133,15 @@ class Transport:
                     self._end(link)
         for node_id, address in requested.items():
             if node_id not in self._links:
-                self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in LINKED}
+                self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in self._linked}
+
+    def link_streams(self) -> None:
+        """Keep a stream connection to each peer too, now that all of them know that purpose."""
+        if Purpose.STREAM not in self._linked:
+            self._linked += (Purpose.STREAM,)
+            for node_id, links in self._links.items():
+                links[Purpose.STREAM] = self._begin(node_id, links[Purpose.CONTROL].address, Purpose.STREAM)
+                links[Purpose.STREAM].heard_of(links[Purpose.CONTROL].last_address)
 
     @property
     def addresses(self) -> list[Address]:
@@ -195,6 +204,13 @@ class Transport:
             raise PeerUnreachable(f"there is no connection to node {node_id} now")
         return await _call(connection, request, timeout_ms)
 
+    def stream(self, node_id: int, request: Any) -> asyncio.Future[Any]:
+        """Send a StreamBatches request. Its future may fail with ConnectionLost. Raises NotSent."""
+        connection = self._connection(node_id, Purpose.STREAM)
+        if connection is None:
+            raise PeerUnreachable(f"there is no connection to node {node_id} now")
+        return connection.stream(request)
+
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
         """Send a single request to an address, to join a cluster or to look for other nodes.
 
@@ -209,8 +225,8 @@ class Transport:
             connection.abort()
 
     def _connection(self, node_id: int, purpose: Purpose) -> DialedConnection | None:
-        links = self._links.get(node_id)
-        return None if links is None else links[purpose].connection
+        link = self._links.get(node_id, {}).get(purpose)
+        return None if link is None else link.connection
 
     async def _dial(self, address: Address, purpose: Purpose, node_id: int) -> DialedConnection:
         """Connect and say hello. Raises TransportError."""

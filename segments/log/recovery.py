@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
@@ -20,7 +21,7 @@ from walrusmq.segments.log.damage import COPY_BYTES, ByteRange, LogPlace, find_d
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import UNSYNCED
+from walrusmq.segments.log.partition_folder import CHECKPOINT, UNSYNCED
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producers import Producers, decode_snapshot
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
@@ -106,7 +107,7 @@ class LogRecovery:
                 self._note_missing()
             self._load_producers()
             self._files.sync_folder(self._folder.path)
-            self._log.skip_to(self._synced_offset)
+            self._log.skip_to(0 if self._log.segment.is_shared else self._synced_offset)
             return
         end = size if limit is None else min(size, limit)
         fd = self._files.open(self._path)
@@ -130,6 +131,41 @@ class LogRecovery:
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
         if limit is None:
             log.skip_to(self._synced_offset)
+
+    def scan_prefix(self) -> bool:
+        """For a shared segment: find the end of the intact batches at the log's start, and change nothing.
+
+        Returns whether batches that were acknowledged may be missing. A torn tail never was. Raises OSError.
+        """
+        size = self._files.size_of(self._path)
+        self.scan(limit=size or 0)
+        log = self._log
+        if self.recovery.has_lost or self._files.exists(self._folder.file(log.segment.id, UNSYNCED)):
+            return True
+        if not self.recovery.cut_bytes or self._has_lost_power:
+            return False
+        fd = self._files.open(self._path)
+        try:
+            read, left = partial(self._files.pread, fd), self.recovery.cut_bytes
+            is_torn = left < HEADER_BYTES or parse_header(read(HEADER_BYTES, log.position)).size_bytes > left
+            return not is_torn or bool(self._damage(read, log.position + left))
+        finally:
+            self._files.close(fd)
+
+    def cut_to_prefix(self, *, is_kept: bool) -> None:
+        """After `scan_prefix`: cut the log there, and sync it. The rest may be set aside. Raises OSError."""
+        log, size = self._log, self._files.size_of(self._path)
+        if self.recovery.has_lost:
+            self._folder.remove_file(log.segment.id, CHECKPOINT)
+        if size is None:
+            return
+        if is_kept and log.position < size:
+            take_out(self._files, self._path, [ByteRange(log.position, size)], self._folder.path_aside(self._path))
+        fd = self._files.open(self._path)
+        try:
+            self._finish(fd, log.checkpoint_position, size)
+        finally:
+            self._files.close(fd)
 
     def _damage(self, read: Read, end: int) -> list[ByteRange]:
         """The damaged ranges where the scan stopped. Empty if only a torn tail is left.

@@ -80,6 +80,13 @@ class SharedWork:
         outcome: T = await asyncio.shield(task)
         return outcome
 
+    async def end(self) -> None:
+        """Cancel all runs, and wait for them."""
+        running = list(self._in_flight.values())
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
     def _ended(self, of: Hashable, task: asyncio.Task[Any]) -> None:
         del self._in_flight[of]
         if not task.cancelled():

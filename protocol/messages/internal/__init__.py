@@ -23,10 +23,13 @@ class Purpose(IntEnum):
     CONTROL = 0
     """Raft, heartbeats, fences, commands on their way to the controller."""
     REPLICATION = 1
+    """Hand-overs. They wait for followers, so they can't share a connection with the stream."""
     BULK = 2
     """Snapshots, forwarded reads, repair."""
     JOIN = 3
     """A node that isn't a member yet asks to become one; it may have no id."""
+    STREAM = 4
+    """Batches for followers, and the closing of shared segments. Older nodes don't know it."""
 
 
 FIRST_VERSION = 0
@@ -93,6 +96,8 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10019, "DescribeActivity", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10020, "DescribeRecordTimes", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10021, "ReadCopy", 0, LAST_VERSION, frozenset({Purpose.BULK})),
+        InternalApi(10022, "StreamBatches", 0, LAST_VERSION, frozenset({Purpose.STREAM})),
+        InternalApi(10023, "CloseSegments", 0, LAST_VERSION, frozenset({Purpose.STREAM})),
         InternalApi(10040, "ProbeNode", 0, LAST_VERSION, frozenset({Purpose.CONTROL}), is_urgent=True),
         InternalApi(10030, "HoldSegment", 0, LAST_VERSION, frozenset({Purpose.BULK})),
     )
@@ -102,3 +107,4 @@ HELLO_PROOF_KEY = 10001
 PING_KEY = 10002
 RAFT_MESSAGES_KEY = 10003
 RELAY_KEY = 10011
+STREAM_KEY = 10022

@@ -1,0 +1,226 @@
+"""Closes the shared segments that have lost their leader, so that their partitions go on with a new one.
+
+The fence is in the metadata log: it is the end of the leader's incarnation. The first live member asks all members
+where their copies end, completes its own, and seals it. If nothing happens, the next one tries too, which is safe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+from functools import partial
+
+from walrusmq.broker.metadata.commands import RolloverReason
+from walrusmq.broker.metadata.floors import offset_beyond
+from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
+from walrusmq.broker.metadata.members import confirmations
+from walrusmq.broker.metadata.placement import next_in_ring
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import RETRY_S
+from walrusmq.broker.partitions.seals import Seal, Seals
+from walrusmq.broker.replication.answers import Answers
+from walrusmq.broker.replication.closing import End, Members, closers, members_of, safe_end
+from walrusmq.broker.replication.questions import Questions
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.messages.internal.close_segments import Question, Step
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.log.producers import encode_snapshot
+from walrusmq.segments.sealing import metadata_of
+from walrusmq.segments.segment import PartitionKey
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.rollovers")
+
+NEXT_CLOSER_S = 1.0
+"""How long a member waits for each one before it, counted from the last failover of any partition."""
+OTHER_MEMBERS_S = 0.2
+"""How long the other live members have to answer once a witness has. They may have more records."""
+LONGEST_RETRY_S = 2.0
+MAX_AT_ONCE = 100
+"""Partitions that were written last go first."""
+
+
+class Failover:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, questions: Questions, answers: Answers,
+        seals: Seals,
+    ) -> None:  # fmt: skip
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._led = led
+        self._questions = questions
+        self._answers = answers
+        self._seals = seals
+        self._tasks = Tasks(logger)
+        self._closing: set[tuple[PartitionKey, int]] = set()
+        self._slots = asyncio.Semaphore(MAX_AT_ONCE)
+        self._changed = asyncio.Event()
+        self._is_looking = self._must_look = False
+        self._progress_s = 0.0
+
+    async def stop(self) -> None:
+        """Cancel the work in progress. Other members finish it."""
+        self._is_looking = True
+        await self._tasks.end()
+
+    def look(self) -> None:
+        """Nodes or settings have changed: look for fenced segments, and retry those that wait."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+        self._must_look = True
+        if not self._is_looking:
+            self._is_looking = True
+            self._tasks.run(self._look(), "looking for partitions without a leader")
+
+    def note_progress(self) -> None:
+        """Some node has closed a fenced segment, and so is at work."""
+        self._progress_s = self._parts.clock.monotonic()
+
+    async def _look(self) -> None:
+        image, me = self._image, self._parts.me.node_id
+        while self._must_look:
+            self._must_look = False
+            fenced = [
+                ((topic.id, index), partition.open.id)
+                async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
+                if me in partition.open.members and image.is_fenced(partition)
+            ]
+            async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: -self._written_s(each[0]))):
+                if each not in self._closing:
+                    self._closing.add(each)
+                    self._tasks.run(self._keep_closing(*each), "a failover")
+        self._is_looking = False
+
+    def _written_s(self, key: PartitionKey) -> float:
+        follower = self._store.followed.get(key)
+        return 0.0 if follower is None else follower.written_s
+
+    def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
+        topic = self._image.topics.get(key[0])
+        partition = None if topic is None else topic.partitions[key[1]]
+        return partition if partition is not None and partition.open.id == segment_id else None
+
+    async def _keep_closing(self, key: PartitionKey, segment_id: int) -> None:
+        since_s, retry_s, reported = self._parts.clock.monotonic(), RETRY_S / 2, ""
+        try:
+            while (partition := self._fenced(key, segment_id)) is not None:
+                changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
+                if pause_s <= 0:
+                    problem = await self._try_closing(key, segment_id)
+                    if problem and problem != reported and self._fenced(key, segment_id) is not None:
+                        name = self._image.topics[key[0]].name
+                        logger.warning(
+                            "%s-%d has lost its leader, and can't get a new one yet: %s", name, key[1], problem
+                        )
+                        reported = problem
+                    pause_s = retry_s = min(2 * retry_s, LONGEST_RETRY_S)
+                if self._fenced(key, segment_id) is not None:
+                    await _wait(changed, pause_s)
+        finally:
+            self._closing.remove((key, segment_id))
+
+    def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+        order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
+        me = self._parts.me.node_id
+        if me not in order or self._parts.lifecycle.is_stopping:
+            return LONGEST_RETRY_S
+        return max(since_s, self._progress_s) + order.index(me) * NEXT_CLOSER_S - self._parts.clock.monotonic()
+
+    async def _try_closing(self, key: PartitionKey, segment_id: int) -> str:
+        """Returns what went wrong, if that is worth saying."""
+        async with self._slots:
+            partition = self._fenced(key, segment_id)
+            if partition is None or not self._image.is_live(self._parts.me.node_id):
+                return ""
+            try:
+                await self._close(key, partition)
+            except StaleIncarnation:  # a member has restarted, so all must be asked again
+                return ""
+            except (KafkaError, TransportError, OSError) as error:
+                return str(error)
+        self._parts.metrics.count_rollover("leader_lost")
+        return ""
+
+    async def _close(self, key: PartitionKey, partition: PartitionImage) -> None:
+        image, me, now_ms = self._image, self._parts.me.node_id, self._parts.clock.now_ms
+        topic = image.topics[key[0]]
+        config, confirmed, members = self._led.log_config(topic), confirmations(image), members_of(image, partition)
+        question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
+        sizes = await self._describe(question, members, [each for each in members.all if each in confirmed])
+        has_all_live = all(each in sizes for each in members.all if each in confirmed)
+        end = safe_end(members, sizes, allows_unclean=config.allows_unclean_election and has_all_live)
+        if end is None:
+            missing = ", ".join(str(each) for each in members.registered if each not in sizes)
+            raise ReplicaNotAvailable(
+                f"the nodes that answer may have lost records, so it waits for node {missing}. To go on without, set "
+                "unclean.leader.election.enable, or remove that node with --lose-records"
+            )
+        follower = await self._answers.stopped_copy(question, me)
+        question.size_bytes = end.size_bytes
+        await self._answers.complete(follower, question, end.node_id)
+        log = follower.log
+        size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
+        sealed = await self._store.background.run(partial(metadata_of, self._store.files, log))
+        if log.position != size_bytes:
+            raise ReplicaNotAvailable("another node is closing its segment")
+        sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
+        next_first_offset = sealed.end_offset
+        if end.may_lack_records:
+            snapshot, next_first_offset = [], offset_beyond(sealed.end_offset, now_ms())
+        leaders = sorted(
+            dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
+        )
+        leaders = [each for each in leaders if each in image.nodes and not image.nodes[each].is_leaving]
+        await self._seals.record(
+            Seal(
+                *key, config, sealed, next_first_offset, encode_snapshot(snapshot), RolloverReason.LEADER_LOST,
+                confirmed, list(sizes), leaders, relies_on=list(sizes),
+            )
+        )  # fmt: skip
+        _report(f"{topic.name}-{key[1]}", end, sealed.end_offset, next_first_offset)
+
+    async def _describe(self, question: Question, members: Members, live: list[int]) -> dict[int, int]:
+        """The size of each member's copy."""
+        loop = asyncio.get_running_loop()
+        asking = {loop.create_task(self._questions.ask(node_id, question)): node_id for node_id in live}
+        sizes: dict[int, int] = {}
+        until_s: float | None = None
+        try:
+            while asking and (until_s is None or loop.time() < until_s):
+                timeout_s = None if until_s is None else until_s - loop.time()
+                await asyncio.wait(asking, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in asking if task.done()]:
+                    node_id, answer = asking.pop(task), task.result()
+                    if not answer.error_code:
+                        sizes[node_id] = answer.size_bytes
+                if until_s is None and self._parts.me.node_id in sizes and safe_end(members, sizes) is not None:
+                    until_s = loop.time() + OTHER_MEMBERS_S
+        finally:
+            for task in asking:
+                task.cancel()
+        return sizes
+
+
+def _report(name: str, end: End, end_offset: int, next_first_offset: int) -> None:
+    if end.may_lack_records:
+        logger.error(
+            "%s may have lost records from offset %d on, since no node that surely has them is left: it continues at "
+            "offset %d",
+            name, end_offset, next_first_offset,
+        )  # fmt: skip
+    else:
+        logger.debug("%s had lost its leader, and continues at offset %d", name, end_offset)
+
+
+async def _wait(event: asyncio.Event, timeout_s: float) -> None:
+    try:
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    except TimeoutError:
+        return

@@ -1,0 +1,160 @@
+"""Rolls over each open segment of this leader whose members aren't the wanted ones. Members change in no other way."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Set
+
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, wanted_members
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.replication.rejoins import Rejoins
+from walrusmq.broker.replication.stream import SharedSegment
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.log_config import Durability, LogConfig
+
+logger = logging.getLogger("walrusmq.rollovers")
+
+LOOK_AGAIN_S = 0.5
+"""The pause between checks while some partition waits for a node to prove itself."""
+ROLLOVERS_AT_ONCE = 50
+PATIENCE_S = 1.0
+"""How long the next partitions wait for those before them."""
+
+Change = tuple[str, int | None]
+"""The reason for a rollover, and the node that should lead next, if it matters."""
+
+
+def wanted_change(
+    image: ClusterImage, partition: PartitionImage, config: LogConfig, unproven: Set[int]
+) -> Change | None:
+    """Why an unfenced segment should be sealed now. Nothing is done for the sake of ``unproven`` nodes."""
+    segment, leader = partition.open, partition.open.leader
+    if segment.is_shared and len(image.current_members(partition)) < len(segment.members):
+        return "replica_lost", None
+    if len(segment.members) < min_insync(image, partition, config):
+        return "replica_gained", None
+    passed_over = unproven - set(segment.members)
+    takers = [
+        node.id
+        for node in image.live_nodes
+        if node.id != leader and not (node.is_leaving or node.id in passed_over or is_draining(image, node.id))
+    ]
+    if image.nodes[leader].is_leaving and takers:
+        return "leaving", None
+    if leader not in partition.assigned and (assigned := [each for each in partition.assigned if each in takers]):
+        return "reassigned", assigned[0]
+    count = possible_copies(image, partition.copies)
+    wanted = wanted_members(image, leader, count, (*partition.assigned, *segment.members), passed_over)
+    if set(wanted) != set(segment.members) and len(wanted) >= min_insync(image, partition, config):
+        return "replica_gained" if len(wanted) > len(segment.members) else "reassigned", None
+    if segment.is_shared and segment.is_synced != (config.effective_durability is Durability.BATCH):
+        return "reassigned", None
+    return None
+
+
+class MemberChanges:
+    """Checks after each change of nodes, assignments or settings. Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, led: LedPartitions, rollovers: Rollovers, rejoins: Rejoins) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._led = led
+        self._rollovers = rollovers
+        self._rejoins = rejoins
+        self._tasks = Tasks(logger)
+        self._is_due = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Check now, and whenever `look` is called."""
+        self._is_due.set()
+        self._tasks.run(self._keep_looking(), "checking the members of open segments")
+
+    async def stop(self) -> None:
+        """Stop checking."""
+        if self._timer is not None:
+            self._timer.cancel()
+        await self._tasks.end()
+
+    def look(self) -> None:
+        """Check all partitions soon."""
+        self._is_due.set()
+
+    def look_later(self) -> None:
+        """Check all partitions within `LOOK_AGAIN_S`."""
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(LOOK_AGAIN_S, self._time_is_up)
+
+    def _time_is_up(self) -> None:
+        self._timer = None
+        self._is_due.set()
+
+    def opened(self, topic_id: bytes, index: int) -> None:
+        """This node leads a new segment, whose members may be fewer than it should have."""
+        partition = self._image.partition(topic_id, index)
+        if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
+            self.look_later()
+
+    async def _keep_looking(self) -> None:
+        while True:
+            await self._is_due.wait()
+            self._is_due.clear()
+            try:
+                await self._look()
+            except Exception:
+                logger.exception("the members of open segments couldn't be checked; retrying")
+                self.look_later()
+
+    async def _look(self) -> None:
+        parts, image = self._parts, self._image
+        begun: list[asyncio.Task[None]] = []
+        known: dict[object, tuple[Change | None, bool]] = {}
+        """Thousands of partitions share a few placements."""
+        applied_index = image.applied_index
+        async for topic, index, partition in parts.slicer.each(list(image.partitions_led_by(parts.me.node_id))):
+            if not image.is_live(parts.me.node_id) or parts.lifecycle.is_stopping:
+                return
+            if partition.open.leader != parts.me.node_id or topic.id not in image.topics or image.is_fenced(partition):
+                continue
+            if applied_index != image.applied_index:
+                applied_index = image.applied_index
+                known.clear()
+            config, segment = self._led.log_config(topic), partition.open
+            key = (
+                id(config),
+                segment.members,
+                segment.is_synced,
+                partition.member_incarnations,
+                partition.assigned,
+                partition.copies,
+            )
+            if key not in known:
+                known[key] = self._judge(partition, config)
+            change, waits = known[key]
+            if waits:
+                self.look_later()
+            if change is not None and (rollover := self._begin(topic.id, index, change)) is not None:
+                begun.append(rollover)
+            if len(begun) >= ROLLOVERS_AT_ONCE:
+                await asyncio.wait(begun, timeout=PATIENCE_S)
+                begun.clear()
+
+    def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
+        """The change that is due, and whether one may be due later."""
+        unproven = self._rejoins.unproven(self._parts.clock.monotonic(), self._parts.settings.replica_rejoin_ms / 1000)
+        later = wanted_change(self._image, partition, config, frozenset())
+        return wanted_change(self._image, partition, config, unproven), later is not None
+
+    def _begin(self, topic_id: bytes, index: int, change: Change) -> asyncio.Task[None] | None:
+        partition = self._led.get(topic_id, index)
+        if partition is None:
+            return None
+        if isinstance(followers := partition.followers, SharedSegment):
+            known = self._image.partition(topic_id, index)
+            for node_id in set(known.open.members) - set(self._image.current_members(known)):
+                followers.lose(node_id)
+        return self._rollovers.begin(partition, *change) if partition.is_open else None

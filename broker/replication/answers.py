@@ -1,0 +1,171 @@
+"""This node's part when another one closes a segment: it says where its copy ends, completes it, or takes an offer."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Callable
+from functools import partial
+
+from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.replication.copy_reads import CopyReads, LogName
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.consensus.transport.hello import Peer
+from walrusmq.protocol.errors import (
+    ErrorCode,
+    InvalidRequest,
+    KafkaError,
+    KafkaStorageError,
+    NotLeaderOrFollower,
+    RequestTimedOut,
+)
+from walrusmq.protocol.messages.internal.close_segments import (
+    Answer,
+    CloseSegmentsRequest,
+    CloseSegmentsResponse,
+    Question,
+    Step,
+)
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.segments.follower_log import FollowerLog
+from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.store import SegmentStore
+
+FREE_TO_LEAD_BYTES = 1 << 26
+FREE_TO_FOLLOW_BYTES = 1 << 22
+"""A node with less room on its disk leads, or follows, no further segments."""
+MAX_QUESTIONS = 500
+
+_UNFINISHED = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it is still at work")
+
+
+class Answers:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, reads: CopyReads, log_config: Callable[[TopicImage], LogConfig],
+        has_opened: asyncio.Event,
+    ) -> None:  # fmt: skip
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._reads = reads
+        self._log_config = log_config
+        self._has_opened = has_opened
+        self._pulls = SharedWork()
+
+    async def stop(self) -> None:
+        """Cancel the work in progress."""
+        await self._pulls.end()
+
+    async def answer_all(self, request: CloseSegmentsRequest, peer: Peer) -> CloseSegmentsResponse:
+        """Answer what can be done in time. Longer work goes on, and the next question joins it."""
+        if not 0 < len(request.questions) <= MAX_QUESTIONS:
+            raise InvalidRequest(f"a request has 1 to {MAX_QUESTIONS} questions, not {len(request.questions)}")
+        loop, image = asyncio.get_running_loop(), self._image
+        until_s = loop.time() + request.timeout_ms / 1000
+        try:
+            async with asyncio.timeout_at(until_s):
+                await self._has_opened.wait()
+                await self._parts.proposer.log.wait_until(lambda: image.applied_index >= request.applied_index, None)
+        except TimeoutError:
+            raise RequestTimedOut("it is starting, or behind with the metadata log") from None
+        tasks = [loop.create_task(self.answer(question, peer.node_id)) for question in request.questions]
+        try:
+            await asyncio.wait(tasks, timeout=until_s - loop.time())
+            return CloseSegmentsResponse(answers=[task.result() if task.done() else _UNFINISHED for task in tasks])
+        finally:
+            for task in tasks:
+                task.cancel()
+
+    async def answer(self, question: Question, closer: int) -> Answer:
+        """Do one step for the node that closes the segment."""
+        try:
+            if question.step == Step.OFFER:
+                return await self._take_offer(question)
+            follower = await self.stopped_copy(question, closer)
+            if question.step == Step.HOLD:
+                await self.complete(follower, question, closer)
+                await follower.finish(question.size_bytes)
+            return Answer(size_bytes=follower.log.position)
+        except KafkaError as error:
+            return Answer(error_code=error.code, error_message=str(error))
+        except (TransportError, OSError, struct.error) as error:
+            return Answer(error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=str(error))
+
+    def _open(self, question: Question) -> tuple[TopicImage, PartitionImage]:
+        partition = self._image.partition(question.topic_id, question.partition)
+        if partition.open.id != question.segment_id:
+            raise InvalidRequest(f"segment {question.segment_id} isn't the open one")
+        return self._image.topics[question.topic_id], partition
+
+    async def _take_offer(self, question: Question) -> Answer:
+        topic, _ = self._open(question)
+        store = self._store
+        if self._parts.lifecycle.is_stopping:
+            raise NotLeaderOrFollower("it is stopping")
+        if (free := store.files.free_bytes(store.folder)) < FREE_TO_FOLLOW_BYTES:
+            raise KafkaStorageError(f"its disk has only {free >> 20} MB left")
+        await store.take_offer(
+            topic.name, topic.id, question.partition, question.segment_id + 1, question.next_first_offset,
+            question.producers,
+        )  # fmt: skip
+        return Answer(
+            may_lead=free >= FREE_TO_LEAD_BYTES and not self._parts.settings.node_draining,
+            is_synced=self._log_config(topic).effective_durability is Durability.BATCH,
+        )
+
+    async def stopped_copy(self, question: Question, closer: int) -> FollowerLog:
+        """This node's copy, once it takes nothing more from the leader. Raises KafkaError.
+
+        Only the leader may ask before the fence. The answer is final for others, since the image has the fence then.
+        """
+        topic, partition = self._open(question)
+        key, store = (topic.id, question.partition), self._store
+        is_from_leader = question.step == Step.HOLD and closer == partition.open.leader
+        if not (self._image.is_fenced(partition) or is_from_leader) or store.get(*key) is not None:
+            raise InvalidRequest(f"segment {question.segment_id} isn't fenced")
+        if (known := store.followed.get(key)) is not None and known.log.sync_error is not None:
+            await known.written()
+            if store.followed.get(key) is known:
+                store.followed.end(key)  # the recovery writes it again
+            self._open(question)
+        follower = await store.recover_copy(topic.name, key, partition.sealed, partition.open, self._log_config(topic))
+        follower.stop()
+        await follower.written()
+        return follower
+
+    async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:
+        """Pull what the copy lacks of ``size_bytes`` from a node that has it. Raises KafkaError, TransportError."""
+        name = LogName(question.topic_id, question.partition, question.segment_id)
+        while follower.log.position < question.size_bytes:
+            await self._pulls.outcome(name, partial(self._pull, follower, name, question.size_bytes, source))
+
+    async def _pull(self, follower: FollowerLog, name: LogName, size_bytes: int, source: int) -> None:
+        follower.retry()
+        pulled = bytearray()
+        while (position := follower.log.position) < size_bytes:
+            part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
+            if not part:
+                raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
+            pulled += part
+            if whole := _whole_batches(pulled):
+                follower.take(position, bytes(pulled[:whole]))
+                del pulled[:whole]
+                await follower.written()
+            if follower.failure is not None:
+                raise KafkaStorageError(str(follower.failure))
+
+
+def _whole_batches(data: bytearray) -> int:
+    """How many of these bytes are whole batches, by their lengths. The log verifies them."""
+    at = 0
+    while len(data) - at >= HEADER_BYTES:
+        end = at + max(HEADER_BYTES, parse_header(data, at).size_bytes)
+        if end > len(data):
+            break
+        at = end
+    return at

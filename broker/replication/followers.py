@@ -1,0 +1,182 @@
+"""The follower's end of the stream: it stores the leaders' batches, and acknowledges them.
+
+It takes bytes only for a segment that its image shows as open and unfenced, and only in the incarnation in which it
+became a member. Once it has applied the fence it acknowledges nothing more, so a failover can rely on its answer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.transport.hello import Peer
+from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.follower_log import FollowerLog
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import PartitionKey
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.replication")
+
+CATCH_UP_S = 5.0
+"""How long frames wait for this node to start, or to learn of their segments."""
+MAX_BACKLOG = 32
+"""The limit on one leader's waiting frames. A leader has fewer in flight, unless it has given up on them."""
+
+Answer = Callable[[StreamBatchesResponse], None]
+
+
+class _Reply:
+    """The response to a frame. It goes out once each chunk is stored or refused."""
+
+    __slots__ = ("_answer", "response", "unsettled")
+
+    def __init__(self, answer: Answer) -> None:
+        self._answer = answer
+        self.response = StreamBatchesResponse()
+        self.unsettled = 1
+
+    def refuse(self, at: int, why: object) -> None:
+        self.response.refused.append(at)
+        self.response.error_message = self.response.error_message or str(why)
+
+    def settle(self, at: int, error: KafkaError | None) -> None:
+        if error is not None:
+            self.refuse(at, error)
+        self.unsettled -= 1
+        if not self.unsettled:
+            self._answer(self.response)
+
+
+class Followers:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig],
+        has_opened: asyncio.Event,
+    ) -> None:  # fmt: skip
+        """``has_opened`` is set once the node has registered, and has checked its files."""
+        self._me = parts.me
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._store = store
+        self._log_config = log_config
+        self._has_opened = has_opened
+        self._backlogs: dict[int, deque[tuple[StreamBatchesRequest, Answer]]] = {}
+        self._tasks = Tasks(logger)
+
+    async def stop(self) -> None:
+        """Drop the frames that wait."""
+        await self._tasks.end()
+
+    def streamed(self, request: StreamBatchesRequest, peer: Peer, answer: Answer) -> None:
+        """Handle a frame, after the earlier ones of its leader."""
+        backlog = self._backlogs.get(peer.node_id)
+        if backlog is None and self._is_ready_for(request):
+            self._take(request, peer.node_id, answer)
+            return
+        if backlog is None:
+            backlog = self._backlogs[peer.node_id] = deque()
+            self._tasks.run(self._work_off(peer.node_id, backlog), f"catching up with node {peer.node_id}")
+        if len(backlog) >= MAX_BACKLOG:
+            why = "it is behind with the metadata log"
+            answer(StreamBatchesResponse(error_code=ErrorCode.REPLICA_NOT_AVAILABLE, error_message=why))
+            return
+        for chunk in request.chunks:
+            chunk.batches = bytes(chunk.batches)
+        backlog.append((request, answer))
+
+    def _is_ready_for(self, request: StreamBatchesRequest) -> bool:
+        """An old image does no harm if it knows the segments: what it acknowledges is in its later answer."""
+        if not self._has_opened.is_set():
+            return False
+        return self._image.applied_index >= request.applied_index or all(map(self._is_known, request.chunks))
+
+    def _is_known(self, chunk: Chunk) -> bool:
+        partition = self._partition((chunk.topic_id, chunk.partition))
+        return partition is not None and partition.open.id >= chunk.segment_id
+
+    async def _work_off(self, leader: int, backlog: deque[tuple[StreamBatchesRequest, Answer]]) -> None:
+        try:
+            while backlog:
+                request, answer = backlog[0]
+                try:
+                    async with asyncio.timeout(CATCH_UP_S):
+                        await self._has_opened.wait()
+                        await self._proposer.log.wait_until(partial(self._is_ready_for, request), None)
+                except TimeoutError:
+                    why = "it is starting, or behind with the metadata log"
+                    answer(StreamBatchesResponse(error_code=ErrorCode.REPLICA_NOT_AVAILABLE, error_message=why))
+                else:
+                    self._take(request, leader, answer)
+                backlog.popleft()
+        finally:
+            del self._backlogs[leader]
+
+    def _take(self, request: StreamBatchesRequest, leader: int, answer: Answer) -> None:
+        reply = _Reply(answer)
+        for at, chunk in enumerate(request.chunks):
+            follower = self._follower(chunk, leader)
+            if follower is None:
+                reply.refuse(at, f"it doesn't follow segment {chunk.segment_id}, or that is closed")
+                continue
+            follower.take(chunk.position, chunk.batches)
+            if follower.failure is not None:
+                reply.refuse(at, follower.failure)
+            elif not follower.is_stored:
+                reply.unsettled += 1
+                follower.when_stored(partial(reply.settle, at))
+        reply.settle(0, None)
+
+    def _follower(self, chunk: Chunk, leader: int) -> FollowerLog | None:
+        key = chunk.topic_id, chunk.partition
+        follower = self._store.followed.get(key)
+        if follower is None:
+            partition = self._partition(key)
+            if partition is None or partition.open.id != chunk.segment_id or not self._follows(partition):
+                return None
+            topic = self._image.topics[chunk.topic_id]
+            follower = self._store.follow(topic.name, key, partition.open, self._log_config(topic))
+        segment = follower.log.segment
+        return (
+            follower
+            if segment.id == chunk.segment_id and segment.leader == leader and not follower.is_stopped
+            else None
+        )
+
+    def _follows(self, partition: PartitionImage) -> bool:
+        me = self._me.node_id
+        is_member = partition.open.leader != me and me in self._image.current_members(partition)
+        return is_member and not self._image.is_fenced(partition)
+
+    def _partition(self, key: PartitionKey) -> PartitionImage | None:
+        topic = self._image.topics.get(key[0])
+        return topic.partitions[key[1]] if topic is not None and 0 <= key[1] < len(topic.partitions) else None
+
+    def node_changed(self, node_id: int) -> None:
+        """An incarnation has ended. If it led a segment, that is the fence."""
+        for key, follower in self._store.followed:
+            if node_id in (self._me.node_id, follower.log.segment.leader) and not follower.is_stopped:
+                partition = self._partition(key)
+                if partition is None or not self._follows(partition):
+                    follower.stop()
+
+    def catch_up(self) -> None:
+        """Bring all copies in line with the image, after a snapshot or a change of settings."""
+        for key, follower in self._store.followed:
+            partition, segment_id = self._partition(key), follower.log.segment.id
+            if partition is None:
+                self._store.followed.end(key)
+            elif partition.open.id != segment_id:
+                self._store.end_copy(follower.log.folder.topic, key, segment_id)
+            else:
+                follower.config = self._log_config(self._image.topics[key[0]])
+                if not self._follows(partition):
+                    follower.stop()

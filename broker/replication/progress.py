@@ -1,0 +1,105 @@
+"""What a leader has for one follower: batches that wait, frames in flight, and how long the follower takes. No I/O."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+Segment = TypeVar("Segment")
+Mark = TypeVar("Mark")
+
+MAX_FRAMES = 8
+"""With this many unanswered, batches wait, and so share the next frame."""
+FRAME_BYTES = 1 << 20
+RUN_BYTES = 1 << 18
+"""Frames and runs end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
+MAX_UNACKNOWLEDGED_BYTES = 32 << 20
+"""Beyond this, the follower's partitions hold back further batches."""
+
+
+@dataclass(slots=True)
+class Run(Generic[Segment, Mark]):
+    """Consecutive batches of one segment, from ``position`` up to ``end``."""
+
+    segment: Segment
+    position: int
+    batches: list[bytes]
+    size_bytes: int
+    end: Mark
+
+
+@dataclass(slots=True, eq=False)
+class Frame(Generic[Segment, Mark]):
+    """What one request carries."""
+
+    runs: list[Run[Segment, Mark]]
+    size_bytes: int
+    sent_s: float
+
+
+class Progress(Generic[Segment, Mark]):
+    """Nothing is ever sent twice. A follower that misses something has lost the segment."""
+
+    def __init__(self) -> None:
+        self.unacknowledged_bytes = 0
+        self._unsent: deque[Run[Segment, Mark]] = deque()
+        self._last_unsent: dict[Segment, Run[Segment, Mark]] = {}
+        self._in_flight: dict[Frame[Segment, Mark], None] = {}
+
+    def add(self, segment: Segment, position: int, batch: bytes, end: Mark) -> None:
+        """Queue the next batch of a segment."""
+        size = len(batch)
+        self.unacknowledged_bytes += size
+        run = self._last_unsent.get(segment)
+        if run is not None and run.size_bytes + size <= RUN_BYTES:
+            run.batches.append(batch)
+            run.size_bytes += size
+            run.end = end
+        else:
+            run = self._last_unsent[segment] = Run(segment, position, [batch], size, end)
+            self._unsent.append(run)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the follower is so far behind that batches must wait."""
+        return self.unacknowledged_bytes > MAX_UNACKNOWLEDGED_BYTES
+
+    @property
+    def may_send(self) -> bool:
+        """Whether `next_frame` has one."""
+        return bool(self._unsent) and len(self._in_flight) < MAX_FRAMES
+
+    def next_frame(self, now_s: float) -> Frame[Segment, Mark]:
+        """The oldest batches, which count as sent from now on."""
+        frame: Frame[Segment, Mark] = Frame([], 0, now_s)
+        unsent, last_unsent = self._unsent, self._last_unsent
+        while unsent and (not frame.runs or frame.size_bytes + unsent[0].size_bytes <= FRAME_BYTES):
+            run = unsent.popleft()
+            if last_unsent.get(run.segment) is run:
+                del last_unsent[run.segment]
+            frame.runs.append(run)
+            frame.size_bytes += run.size_bytes
+        self._in_flight[frame] = None
+        return frame
+
+    def answered(self, frame: Frame[Segment, Mark]) -> bool:
+        """Take a frame out of flight. Returns False if it was given up."""
+        if frame not in self._in_flight:
+            return False
+        del self._in_flight[frame]
+        self.unacknowledged_bytes -= frame.size_bytes
+        return True
+
+    def lag_s(self, now_s: float) -> float:
+        """How long the oldest unanswered frame has been under way."""
+        return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
+
+    def give_up(self) -> list[Segment]:
+        """Forget all that isn't acknowledged, and return the segments that it belongs to."""
+        runs = [*(run for frame in self._in_flight for run in frame.runs), *self._unsent]
+        self._in_flight.clear()
+        self._unsent.clear()
+        self._last_unsent.clear()
+        self.unacknowledged_bytes = 0
+        return list(dict.fromkeys(run.segment for run in runs))

@@ -1,0 +1,45 @@
+"""When a node that has started or failed is worth a rollover that makes it a member again. No I/O."""
+
+from __future__ import annotations
+
+MAX_DOUBLINGS = 5
+"""With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
+FORGIVEN_S = 600.0
+"""A node that has kept up for this long begins with the shortest wait again."""
+
+
+class Rejoins:
+    """One leader's experience with other nodes. ``rejoin_s`` is always ``replica.rejoin.ms``, in seconds."""
+
+    def __init__(self) -> None:
+        self._started_s: dict[int, float] = {}
+        self._rests_until_s: dict[int, float] = {}
+        self._failures: dict[int, tuple[int, float]] = {}
+        """How often each has failed, and when the last rest ended."""
+
+    def started(self, node_id: int, now_s: float) -> None:
+        """A node has registered. What its previous incarnation did doesn't count."""
+        self._started_s[node_id] = now_s
+        self._rests_until_s.pop(node_id, None)
+
+    def forgive(self) -> None:
+        """This node was the one that was cut off."""
+        self._rests_until_s.clear()
+        self._failures.clear()
+
+    def failed(self, node_id: int, now_s: float, rejoin_s: float) -> None:
+        """A node has lagged, or has refused bytes or a segment. Failures during its rest count as one."""
+        if now_s < self._rests_until_s.get(node_id, now_s):
+            return
+        count, rested_s = self._failures.get(node_id, (0, now_s))
+        count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
+        until_s = self._rests_until_s[node_id] = now_s + rejoin_s * 2**count
+        self._failures[node_id] = count + 1, until_s
+
+    def resting(self, now_s: float) -> set[int]:
+        """The nodes that have failed lately. They only become members if ``min.insync.replicas`` needs them."""
+        return {node_id for node_id, until_s in self._rests_until_s.items() if now_s < until_s}
+
+    def unproven(self, now_s: float, rejoin_s: float) -> set[int]:
+        """The nodes that are resting or have just started. No segment is sealed early for their sake."""
+        return self.resting(now_s) | {each for each, since_s in self._started_s.items() if now_s < since_s + rejoin_s}

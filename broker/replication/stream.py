@@ -1,0 +1,263 @@
+"""The leader's end of the stream: it sends each follower the batches of all their shared segments.
+
+The batches of one turn of the event loop share a frame. A follower is lost for a segment if it refuses bytes, if its
+connection is down while bytes wait, or if it lags by ``replica.lag.time.max.ms``. It still counts for the high
+watermark, which therefore stands still until the segment is sealed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.replication.progress import Frame, Progress
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
+from walrusmq.segments.append_queue import AppendQueue
+from walrusmq.segments.partition import Mark, Partition
+
+logger = logging.getLogger("walrusmq.replication")
+
+CHECK_S = 0.05
+"""How often the lag is checked while bytes wait. A longer pause is the leader's own, and doesn't count."""
+CONNECT_GRACE_S = 0.1
+"""How long bytes wait for a connection, which may be on its way to a node that has just started."""
+SHORTEST_LAG_MS = 100
+
+
+class SharedSegment:
+    """The `Followers` of one segment that this node leads."""
+
+    __slots__ = ("_acknowledged", "_caught_up", "_followers", "_stream", "copied", "log", "lost", "partition")
+
+    def __init__(self, stream: Stream, partition: Partition, followers: list[Follower]) -> None:
+        self.partition = partition
+        self.log = log = partition.log
+        self.copied: Mark = log.end_offset, log.position, log.indexes.max_timestamp
+        self.lost: set[int] = set()
+        """The followers that get no more batches."""
+        self._stream = stream
+        self._followers = followers
+        self._acknowledged = {follower.node_id: self.copied for follower in followers}
+        self._caught_up: asyncio.Future[None] | None = None
+
+    def send(self, batch: memoryview) -> None:
+        """See `Followers.send`."""
+        log, data = self.log, bytes(batch)
+        position, end = log.position - len(data), (log.end_offset, log.position, log.indexes.max_timestamp)
+        for follower in self._followers:
+            follower.progress.add(self, position, data, end)
+            if follower.progress.is_full:
+                self.partition.is_held, self.partition.takes_directly = True, False
+                follower.held[self] = None
+        self._stream.send_soon()
+
+    def acknowledged(self, node_id: int, end: Mark) -> None:
+        """A follower has stored the log up to here."""
+        acknowledged = self._acknowledged
+        if self._followers and node_id not in self.lost and end > acknowledged[node_id]:
+            acknowledged[node_id] = end
+            self.copied = min(acknowledged.values())
+            self.partition.raise_high_watermark()
+            self._check_caught_up()
+
+    def lose(self, node_id: int) -> bool:
+        """Send a follower nothing more. Returns False if that is no news."""
+        left = [follower for follower in self._followers if follower.node_id != node_id]
+        if len(left) == len(self._followers):
+            return False
+        self._followers = left
+        self.lost.add(node_id)
+        self._check_caught_up()
+        return True
+
+    async def caught_up(self) -> None:
+        """Once appends have stopped: wait until each follower has everything, or is lost."""
+        self._caught_up = asyncio.get_running_loop().create_future()
+        self._check_caught_up()
+        await self._caught_up
+
+    def _check_caught_up(self) -> None:
+        waiting = self._caught_up
+        if waiting is None or waiting.done():
+            return
+        if all(self._acknowledged[follower.node_id][0] >= self.log.end_offset for follower in self._followers):
+            waiting.set_result(None)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether one of its followers is far behind."""
+        return any(self in follower.held for follower in self._followers)
+
+    def report_failed_sync(self) -> None:
+        """See `Followers.report_failed_sync`."""
+        self._stream.on_failed_sync()
+
+    def close(self) -> None:
+        """See `Followers.close`."""
+        self._followers = []
+        self._check_caught_up()
+
+
+class Follower:
+    """Another node, with all the segments that it follows here."""
+
+    __slots__ = ("held", "node_id", "progress", "unconnected_s")
+
+    def __init__(self, node_id: int) -> None:
+        self.node_id = node_id
+        self.progress: Progress[SharedSegment, Mark] = Progress()
+        self.held: dict[SharedSegment, None] = {}
+        """The segments that wait for it."""
+        self.unconnected_s: float | None = None
+        """Since when bytes have waited for a connection."""
+
+
+class Stream:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, appends: AppendQueue, send: Callable[[int, Any], asyncio.Future[Any]],
+        is_connected: Callable[[int], bool], *, on_lost: Callable[[Partition, int], None],
+        on_failed_sync: Callable[[], None],
+    ) -> None:  # fmt: skip
+        """``on_lost`` gets a partition and the follower that it has lost."""
+        self.on_failed_sync = on_failed_sync
+        self._settings = parts.settings
+        self._image = parts.image
+        self._metrics = parts.metrics
+        self._appends = appends
+        self._send = send
+        self._is_connected = is_connected
+        self._on_lost = on_lost
+        self._followers: dict[int, Follower] = {}
+        self._loop = asyncio.get_running_loop()
+        self._is_due = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._awake_s = 0.0
+        """A clock that runs only while bytes wait and this node isn't paused."""
+
+    @property
+    def max_lag_ms(self) -> int:
+        """How long a follower may take."""
+        return max(SHORTEST_LAG_MS, self._settings.replica_lag_time_max_ms)
+
+    def share(self, partition: Partition) -> None:
+        """Begin to stream a partition's open segment, which is empty."""
+        others = partition.log.segment.members[1:]
+        followers = [self._followers.setdefault(node_id, Follower(node_id)) for node_id in others]
+        partition.followers = SharedSegment(self, partition, followers)
+
+    def stop(self) -> None:
+        """Send and check nothing more."""
+        self._is_due = True
+        self._followers.clear()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def node_ended(self, node_id: int) -> None:
+        """Stop waiting for a node whose incarnation has ended."""
+        if (follower := self._followers.get(node_id)) is not None:
+            self._give_up(follower, "it has stopped or restarted")
+
+    def send_soon(self) -> None:
+        """Send what has gathered at the end of this turn."""
+        if not self._is_due:
+            self._is_due = True
+            self._loop.call_soon(self._send_all)
+
+    def _send_all(self) -> None:
+        if not self._followers:
+            return
+        self._is_due = False
+        for follower in list(self._followers.values()):
+            self._send_to(follower)
+        if self._timer is None:
+            self._check_later()
+
+    def _send_to(self, follower: Follower) -> None:
+        progress = follower.progress
+        while progress.may_send:
+            if not self._is_connected(follower.node_id):
+                if follower.unconnected_s is None:
+                    follower.unconnected_s = self._awake_s
+                return
+            follower.unconnected_s = None
+            frame = progress.next_frame(self._awake_s)
+            chunks = [
+                Chunk(
+                    topic_id=run.segment.partition.topic_id, partition=run.segment.partition.index,
+                    segment_id=run.segment.log.segment.id, position=run.position, batches=b"".join(run.batches),
+                )
+                for run in frame.runs
+            ]  # fmt: skip
+            request = StreamBatchesRequest(applied_index=self._image.applied_index, chunks=chunks)
+            try:
+                self._send(follower.node_id, request).add_done_callback(partial(self._answered, follower, frame))
+            except TransportError as error:
+                self._give_up(follower, str(error))
+            self._metrics.replicated_bytes += frame.size_bytes
+            for run in frame.runs:
+                run.batches.clear()
+
+    def _answered(self, follower: Follower, frame: Frame[SharedSegment, Mark], answer: asyncio.Future[Any]) -> None:
+        error = answer.exception()
+        if not follower.progress.answered(frame):
+            return
+        if error is not None:
+            self._give_up(follower, str(error), [run.segment for run in frame.runs])
+            return
+        response = answer.result()
+        if response.error_code or response.refused:
+            refused = [
+                run.segment for at, run in enumerate(frame.runs) if response.error_code or at in response.refused
+            ]
+            self._lose(follower, refused, response.error_message or "it refuses them")
+        for run in frame.runs:
+            run.segment.acknowledged(follower.node_id, run.end)
+        if follower.held:
+            self._release(follower)
+        if follower.progress.may_send:
+            self.send_soon()
+
+    def _check_later(self) -> None:
+        self._timer = self._loop.call_later(CHECK_S, self._check, self._loop.time())
+
+    def _check(self, since_s: float) -> None:
+        self._timer = None
+        self._awake_s += min(self._loop.time() - since_s, 2 * CHECK_S)
+        for follower in list(self._followers.values()):
+            self._send_to(follower)
+            if follower.unconnected_s is not None and self._awake_s - follower.unconnected_s >= CONNECT_GRACE_S:
+                self._give_up(follower, "there is no connection to it")
+            elif follower.progress.lag_s(self._awake_s) * 1000 >= self.max_lag_ms:
+                self._give_up(follower, f"it hasn't acknowledged batches for {self.max_lag_ms} ms")
+        if self._timer is None and any(each.progress.unacknowledged_bytes for each in self._followers.values()):
+            self._check_later()
+
+    def _give_up(self, follower: Follower, why: str, also: list[SharedSegment] | None = None) -> None:
+        follower.unconnected_s = None
+        self._lose(follower, [*(also or ()), *follower.progress.give_up()], why)
+        self._release(follower)
+
+    def _lose(self, follower: Follower, segments: list[SharedSegment], why: str) -> None:
+        lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
+        if lost:
+            named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"
+            logger.warning("node %d no longer follows %s: %s", follower.node_id, named, why)
+        for partition in lost:
+            self._on_lost(partition, follower.node_id)
+
+    def _release(self, follower: Follower) -> None:
+        if follower.progress.is_full:
+            return
+        held, follower.held = follower.held, {}
+        for segment in held:
+            partition = segment.partition
+            if partition.followers is segment and partition.is_open and not segment.is_held:
+                partition.is_held = False
+                self._appends.resume(partition)

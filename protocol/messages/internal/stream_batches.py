@@ -1,0 +1,34 @@
+"""StreamBatches: a leader sends a follower what it has appended to their open segments."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, Records, Uuid
+from walrusmq.protocol.schema import field, message, struct
+
+
+@struct
+class Chunk:
+    """Whole batches, and their position in a segment's log."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    position: int = field(Int64, "0+")
+    batches: bytes | memoryview = field(Records, "0+", default=b"")
+
+
+@message(api_key=10022, kind="request", versions="0", flexible="0+")
+class StreamBatchesRequest:
+    """A follower that doesn't know a segment yet first catches up with ``applied_index``."""
+
+    applied_index: int = field(Int64, "0+")
+    chunks: list[Chunk] = field(Array(Chunk), "0+")
+
+
+@message(api_key=10022, kind="response", versions="0", flexible="0+")
+class StreamBatchesResponse:
+    """The chunks are stored, except those whose indexes are in ``refused``. The message says why for the first."""
+
+    error_code: int = field(Int16, "0+")
+    error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
+    refused: list[int] = field(Array(Int32), "0+")
