@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 
 from walrusmq.client.batch import ANONYMOUS, CLOSED, Batch, Delivery, Losses, PartitionQueue, ProducerIdentity
-from walrusmq.client.encoding import NO_HEADERS, Fields, one_by_one, size_of
+from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, Fields, one_by_one, size_of
 from walrusmq.client.errors import ClientError, counted
 from walrusmq.client.metadata import NO_TOPIC_ID
 from walrusmq.client.partitioner import partition_for
@@ -171,6 +171,23 @@ class Accumulator:
         batch.count += 1
         batch.records += record
         return delivery
+
+    def add_keyed(self, topic: str, timestamp_ms: int, key: bytes, value: bytes) -> Delivery:
+        """Like `add`, for a record with nothing but a key and a value. It is faster if their batch is there already."""
+        size_bytes = RECORD_OVERHEAD_BYTES + len(key) + len(value)
+        queues = self.topics.get(topic)
+        if queues is not None and queues.waiting is None and self.run is None and (partitions := queues.partitions):
+            batches = partitions[partition_for(key, count) if (count := len(partitions)) > 1 else 0].batches
+            if batches and (grown_bytes := (batch := batches[-1]).size_bytes + size_bytes) <= batch.limit_bytes:
+                self.allowance_bytes -= size_bytes
+                batch.size_bytes = grown_bytes
+                delivery = Delivery()
+                delivery.batch = batch
+                delivery.index = batch.count
+                batch.count += 1
+                batch.records += (timestamp_ms, key, value, NO_HEADERS)
+                return delivery
+        return self.add(topic, None, (timestamp_ms, key, value, NO_HEADERS), size_bytes)
 
     def begin_run(self, batch: Batch, timestamp_ms: int) -> None:
         """Let values follow the record that was just added to this batch."""

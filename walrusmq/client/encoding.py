@@ -1,7 +1,8 @@
 """Encodes the records of a batch. This is the hot path of a producer.
 
 A busy producer accepts hundreds of records per millisecond. Those with no key or headers differ only in their numbers
-and values. Such a *run* is encoded a column at a time, the way `decoding` reads it.
+and values. Such a *run* is encoded a column at a time, the way `decoding` reads it. So is a batch of many other
+records, though that takes more columns.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ RECORD_OVERHEAD_BYTES = 24
 ONE_BYTE_NUMBERS = 64
 TWO_BYTE_NUMBERS = 8192
 """Varints below these take one and two bytes."""
+MIN_FOR_COLUMNS = 12
+"""Fewer records are encoded faster one by one."""
 
 
 class _Varints(dict[int, bytes]):
@@ -39,6 +42,7 @@ class _Varints(dict[int, bytes]):
 
 _NULL = varint(-1)
 _VARINTS = _Varints({number: varint(number) for number in range(TWO_BYTE_NUMBERS)})
+_SHORT_VARINTS = list(_VARINTS.values())
 FIRST_BYTES = bytes(each[0] for each in _VARINTS.values())
 LAST_BYTES = bytes(each[-1] for each in _VARINTS.values())
 """The first and last bytes of each varint, indexed by its value."""
@@ -94,6 +98,8 @@ def one_by_one(records: Unsent) -> list[Fields]:
 
 def timestamps_of(records: Unsent) -> list[int]:
     """The timestamp of each record."""
+    if not _has_run(records):
+        return records[::FIELDS]
     timestamps: list[int] = []
     for timestamp, value in zip(records[::FIELDS], records[2::FIELDS], strict=True):
         if type(value) is list:
@@ -103,8 +109,14 @@ def timestamps_of(records: Unsent) -> list[int]:
     return timestamps
 
 
+def _has_run(records: Unsent) -> bool:
+    return list in map(type, records[2::FIELDS])
+
+
 def _encode_records(records: Unsent) -> tuple[bytes, int]:
     """Encode the records, numbered from 0. Returns them and their count."""
+    if len(records) >= MIN_FOR_COLUMNS * FIELDS and not _has_run(records):
+        return _encode_columns(records), len(records) // FIELDS
     parts: list[bytes | bytearray] = []
     number, time, last_timestamp = 0, b"", None
     for timestamp, key, value, headers in zip(*[iter(records)] * FIELDS, strict=True):
@@ -121,6 +133,26 @@ def _encode_records(records: Unsent) -> tuple[bytes, int]:
         parts.append(record)
         number += 1
     return b"".join(parts), number
+
+
+def _encode_columns(records: Unsent) -> bytes:
+    """Encode records that have no run among them, numbered from 0."""
+    timestamps, keys, values, headers = (records[field::FIELDS] for field in range(FIELDS))
+    times = {each: b"\0" + varint(each - timestamps[0]) for each in set(timestamps)}
+    numbers = [*_SHORT_VARINTS[: len(keys)], *map(varint, range(TWO_BYTE_NUMBERS, len(keys)))]
+    columns = map(times.__getitem__, timestamps), numbers, *_with_lengths(keys), *_with_lengths(values), headers
+    lengths, bodies = _with_lengths(list(map(b"".join, zip(*columns, strict=True))))
+    parts = lengths + bodies
+    parts[0::2], parts[1::2] = lengths, bodies
+    return b"".join(parts)
+
+
+def _with_lengths(column: list[Any]) -> tuple[list[bytes], list[bytes]]:
+    """The encoded lengths of these byte strings, and the strings. A null has the length -1, and no bytes."""
+    try:
+        return [_SHORT_VARINTS[len(each)] for each in column], column
+    except (TypeError, IndexError):  # one is null or long
+        return [_NULL if each is None else _VARINTS[len(each)] for each in column], [each or b"" for each in column]
 
 
 def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearray:

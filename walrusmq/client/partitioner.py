@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
+from struct import unpack_from
 
 _SEED = 0x9747B28C
 _MIX = 0x5BD1E995
@@ -18,12 +19,11 @@ def murmur2(data: bytes) -> int:
     3321034988
     """
     length = len(data)
-    hashed = (_SEED ^ length) & _MASK
+    hashed: int = (_SEED ^ length) & _MASK
     whole = length & ~3
-    for at in range(0, whole, 4):
-        word = int.from_bytes(data[at : at + 4], "little") * _MIX & _MASK
-        word = (word ^ word >> 24) * _MIX & _MASK
-        hashed = hashed * _MIX & _MASK ^ word
+    for word in unpack_from(f"<{length // 4}I", data):
+        mixed = word * _MIX & _MASK
+        hashed = (hashed * _MIX ^ (mixed ^ mixed >> 24) * _MIX) & _MASK
     if whole < length:
         hashed = (hashed ^ int.from_bytes(data[whole:], "little")) * _MIX & _MASK
     hashed = (hashed ^ hashed >> 13) * _MIX & _MASK

@@ -209,8 +209,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     delivery.index = index = run.next_index
                     run.next_index = index + 1
                     return delivery
-            if accumulator.allowance_bytes > 0 and (key is None or isinstance(key, bytes)):
-                return self._accept_bytes(topic, key, value)
+            if accumulator.allowance_bytes > 0:
+                if type(key) is bytes:
+                    return accumulator.add_keyed(topic, floor(time() * 1000.0), key, value)
+                if key is None:
+                    return self._accept_keyless(topic, value)
         checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes <= 0:
             await self._wait_for_room(topic, partition, checked[1])
@@ -219,14 +222,13 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             return delivery
         return self._accept(topic, partition, *checked)
 
-    def _accept_bytes(self, topic: str, key: bytes | None, value: bytes) -> Delivery:
-        """Accept a record that needs no checks. Two keyless records in a row for one topic start a run."""
-        now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(key or b"") + len(value)
-        delivery = self._accumulator.add(topic, None, (now_ms, key, value, NO_HEADERS), size_bytes)
-        if key is None:
-            if topic == self._last_topic:
-                self._accumulator.begin_run(delivery.batch, now_ms)
-            self._last_topic = topic
+    def _accept_keyless(self, topic: str, value: bytes) -> Delivery:
+        """Accept a value that needs no checks. Two in a row for one topic start a run."""
+        now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(value)
+        delivery = self._accumulator.add(topic, None, (now_ms, None, value, NO_HEADERS), size_bytes)
+        if topic == self._last_topic:
+            self._accumulator.begin_run(delivery.batch, now_ms)
+        self._last_topic = topic
         return delivery
 
     async def _wait_for_room(self, topic: str, partition: int | None, key: bytes | None) -> None:
@@ -301,6 +303,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     def _add(
         self, topic: str, partition: int | None, time_ms: int, key: bytes | None, value: bytes | None, headers: Headers
     ) -> Delivery:
+        if partition is None and key is not None and value is not None and not headers:
+            return self._accumulator.add_keyed(topic, time_ms, key, value)
         record = time_ms, key, value, pack_headers(headers) if headers else NO_HEADERS
         return self._accumulator.add(topic, partition, record, size_of(record))
 
