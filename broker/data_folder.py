@@ -81,13 +81,18 @@ class NodeIdentity:
     """Whether the node joined a cluster that others had founded."""
     has_zero_epochs: bool = False
     """Whether the cluster came straight from the first release. See `ClusterImage.has_zero_epochs`."""
+    replaces: tuple[int, int] | None = None
+    """The id and the last incarnation of the dead node in whose place this one has joined."""
+    given_node_id: int | None = None
+    """The ``node.id`` with which it joined, if it got another id because that one had been used."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
     def take(self, found: NodeIdentity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
         self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
-        self.has_zero_epochs = found.has_zero_epochs
+        self.has_zero_epochs, self.replaces = found.has_zero_epochs, found.replaces
+        self.given_node_id = found.given_node_id
 
 
 class DataFolder:
@@ -114,13 +119,10 @@ class DataFolder:
             self._lock()
             identity = stored = self._read_identity()
             if stored is None and may_found:
-                identity = NodeIdentity(
-                    FIRST_NODE_ID if node_id is None else node_id,
-                    new_cluster_id() if cluster_id is None else cluster_id,
-                )
+                identity = founder(node_id, cluster_id)
                 self._write_identity(identity)
             elif stored is not None:
-                self._compare("node.id", stored.node_id, node_id)
+                self._compare("node.id", stored.node_id, None if node_id == stored.given_node_id else node_id)
                 self._compare("cluster.id", stored.cluster_id, cluster_id)
                 self._note_first_release(stored)
         except OSError as error:
@@ -221,6 +223,10 @@ class DataFolder:
             stored["has_joined"] = True
         if identity.has_zero_epochs:
             stored["has_zero_epochs"] = True
+        if identity.replaces is not None:
+            stored["replaces"] = identity.replaces
+        if identity.given_node_id is not None:
+            stored["given_node_id"] = identity.given_node_id
         write_durably(self._files, str(self.path / IDENTITY_NAME), json.dumps(stored).encode() + b"\n")
         with contextlib.suppress(OSError):  # the parent may belong to somebody else
             self._files.sync_folder(str(self.path.parent))
@@ -233,6 +239,11 @@ class DataFolder:
             f"this data, leave {setting} out (or set it to {stored}); for a separate node with {setting} {given}, "
             "give it another data.dir"
         )
+
+
+def founder(node_id: int | None, cluster_id: str | None) -> NodeIdentity:
+    """The identity of a node that founds a cluster, with the ids that were given."""
+    return NodeIdentity(FIRST_NODE_ID if node_id is None else node_id, cluster_id or new_cluster_id())
 
 
 def new_cluster_id() -> str:
@@ -271,4 +282,12 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
             f"{path} is damaged: it should be a JSON object with format_version, node_id and cluster_id; "
             f"restore it, or give this node another data.dir"
         )
-    return NodeIdentity(node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True)
+    identity = NodeIdentity(
+        node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True
+    )
+    match stored.get("replaces"):
+        case [int(replaced), int(incarnation)]:
+            identity.replaces = replaced, incarnation
+    if type(given := stored.get("given_node_id")) is int:
+        identity.given_node_id = given
+    return identity

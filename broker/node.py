@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
+from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, end_draining
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
@@ -188,11 +189,12 @@ class Node:
         settings = self.settings
         if settings.without_effect:
             logger.info("these Kafka settings have no effect here: %s", ", ".join(settings.without_effect))
-        identity = self._folder.open(settings.node_id, settings.cluster_id, may_found=not settings.join)
+        may_have_cluster = settings.join or listening_time_s(settings)
+        identity = self._folder.open(settings.node_id, settings.cluster_id, may_found=not may_have_cluster)
         self._opened.callback(self._folder.close)
         self._opened.push_async_callback(self.cluster.stop)
         if identity is None:
-            identity = await self.cluster.join()
+            identity = await self.cluster.join_or_found()
             self._folder.keep(identity)
             self.me.take(identity)
         else:
@@ -358,11 +360,11 @@ class Node:
         return coordinator
 
     def _refuse_missing_metadata(self) -> None:
-        """Refuse to start with topics but no metadata, because folders that the image doesn't know are removed."""
-        if self.log.is_new and self.store.has_folders:
+        """Refuse to start with topics but no metadata, unless the cluster that the node has joined will send it."""
+        if self.log.is_new and self.store.has_folders and not self.me.has_joined:
             raise MetadataMissing(
                 f"{self._folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
-                "its topics folder away to start empty"
+                "its topics folder away to start empty. If its cluster has other nodes, give it an empty data.dir"
             )
 
     async def _open_logs(self) -> Restored:
@@ -388,6 +390,8 @@ class Node:
         )
         self._opened.push_async_callback(self._stop_log)
         await self.log.start()
+        if self.log.is_new:
+            self._run.note_empty_metadata()
         if len(self.log.core.configuration.members) > 1 and self._folder.stamps.give_up_missing_topics():
             self.store.treat_as_restored()  # the other nodes can refill it
             restored = restored._replace(topics=True)

@@ -127,6 +127,10 @@ class FolderStamps:
         except OSError as error:
             logger.warning("%s couldn't be stamped, so the next start may take it for a copy: %s", self._folder, error)
 
+    def mark_as_moved(self) -> None:
+        """Make the metadata count as the original. Raises OSError."""
+        stamp(self._files, self._metadata)
+
     def mark_as_restored(self) -> None:
         """Make the next start treat the metadata as an older copy. Raises OSError."""
         mark_as_copy(self._files, self._metadata)

@@ -3,6 +3,8 @@
 - How a node joins, stays and leaves: ``membership``, ``registration`` and ``heartbeats``, ``leaving`` and
   ``removal``, and their ``errors``. ``runs`` finds what it may have lost since its last run. ``lost_majority`` lets a
   surviving node continue alone.
+- A node with an empty or copied folder: ``founding`` keeps it from founding a second cluster, ``replacement`` removes
+  the node that it was, and ``abstention`` keeps it from voting with what it has forgotten.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``, or at once by ``crashes``),
   who may join (``admission``), and who votes (``voters``).
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.

@@ -7,6 +7,7 @@ import logging
 from itertools import count
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
+from walrusmq.broker.cluster.replacement import predecessor
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.node_parts import NodeParts
@@ -38,6 +39,7 @@ class Admission:
 
     def __init__(self, parts: NodeParts) -> None:
         self._me = parts.me
+        self._clock = parts.clock
         self._image = parts.image
         self._proposer = parts.proposer
         self._handed_out: dict[bytes, int] = {}
@@ -54,6 +56,9 @@ class Admission:
         log = self._proposer.log
         if not log.core.may_serve:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
+        replaced = predecessor(request, self._image, log.core.configuration, self._running())
+        if replaced is not None and self._is_used(request.node_id):
+            request.node_id = -1  # its node.id stands for the place, and the id's votes are forgotten
         problem = self._problem_with(request)
         if problem is not None:
             return self._answer_join(*problem)
@@ -77,7 +82,19 @@ class Admission:
                     "with two nodes, only node %d can be the controller: add a third to tolerate a node failure",
                     self._me.node_id,
                 )
-        return self._answer_join(ErrorCode.NONE, None, node_id)
+        response = self._answer_join(ErrorCode.NONE, None, node_id)
+        if replaced is not None:
+            logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
+            response.replaced_node_id, response.replaced_incarnation = replaced.id, replaced.incarnation
+        return response
+
+    def _running(self) -> set[int]:
+        """This node, and the live nodes that it has heard from within an election time."""
+        core = self._proposer.log.core
+        assert core.leadership is not None, "only the leader tracks the other nodes"
+        since_s = self._clock.monotonic() - core.config.election_min_s
+        heard = {node.id for node in self._image.live_nodes if core.leadership.heard_s(node.id) > since_s}
+        return heard | {self._me.node_id}
 
     def _problem_with(self, request: JoinClusterRequest) -> tuple[ErrorCode, str] | None:
         """Why a node can't be admitted."""
@@ -94,7 +111,8 @@ class Admission:
             return (
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"the cluster is at feature level {self._image.feature_level}, and WalrusMQ {request.version} "
-                f"supports levels up to {request.feature_level}: start the node with a newer version",
+                f"supports levels up to {request.feature_level}: start the node with a newer version, or without "
+                "feature.level.max",
             )
         if request.cluster_id is not None and not self._proposer.log.core.is_member(request.node_id):
             # A node that registered was once a member. If it isn't now, it was removed, or dropped in a recovery.
@@ -190,13 +208,16 @@ class Admission:
             for learner in members.learners - silent
             if self._image.is_live(learner) and leadership.match_index(learner) + PROMOTE_WITHIN_ENTRIES >= core.commit
         }
+        lost = {node_id for node_id, for_s in quiet_s.items() if for_s > VOTER_LOST_S}
+        if able:  # a dead node that has been replaced needn't be waited for
+            lost |= {node.id for node in self._image.nodes.values() if node.is_leaving and not node.is_live} & silent
         change = next_change(
             members,
             self._me.node_id,
             leaving=self._image.removed_nodes,
             able=able,
             silent=silent,
-            lost={node_id for node_id, for_s in quiet_s.items() if for_s > VOTER_LOST_S},
+            lost=lost,
         )
         if change is not None:
             self._is_changing = True

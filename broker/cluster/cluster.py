@@ -8,9 +8,10 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import Run
-from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster
+from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 BACKLOG = 16
+COPY_WAIT_S = 0.5
+"""How long the only voter of a copied folder listens for a controller, which would mean that the copy is outdated."""
 
 
 class Cluster:
@@ -50,6 +53,7 @@ class Cluster:
         self.counters = TransportCounters()
         parts.proposer.others_have_applied = self.others_have_applied
         self._parts = parts
+        self._run = run
         self._handler_loaders: list[Callable[[], Mapping[type, PeerHandler]]] = []
         self._socket: socket.socket | None = None
         self._multi_node: MultiNode | None = None
@@ -70,15 +74,25 @@ class Cluster:
             host, port = self._socket.getsockname()[:2]
             self.internal_address = host, port
 
-    async def join(self) -> NodeIdentity:
-        """Join the cluster in the ``join`` setting. The data folder is empty.
+    async def join_or_found(self) -> NodeIdentity:
+        """Listen, and find an identity for an empty data folder.
 
-        Waits until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
+        The node joins the cluster in the ``join`` setting, or one that expects it here. Otherwise it founds one. Waits
+        until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
         """
-        assert self._parts.settings.join is not None, "a folder without an identity must join a cluster"
-        multi_node = await self._ensure_multi_node()
-        joined = await multi_node.peers.join(self._parts.settings.node_id, self._parts.settings.join)
-        return NodeIdentity(joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs)
+        settings = self._parts.settings
+        if not settings.join:
+            await self.listen()
+            assert self._socket is not None, "a node that hasn't joined only binds its port"
+            caller = await wait_for_cluster(self._socket, settings)
+            if caller is None:
+                return founder(settings.node_id, settings.cluster_id)
+            settings.join = (caller,)
+        joined = await (await self._ensure_multi_node()).peers.join(settings.node_id, settings.join)
+        return NodeIdentity(
+            joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs,
+            replaces=joined.replaces, given_node_id=None if settings.node_id == joined.node_id else settings.node_id,
+        )  # fmt: skip
 
     async def find_members(self) -> None:
         """Connect to the members in the open metadata log, or ask for them if it lists none yet.
@@ -110,8 +124,12 @@ class Cluster:
     async def register(self, listen_address: HostPort) -> None:
         """Register this incarnation and its client address. Waits for a controller.
 
-        Raises RemovedFromCluster.
+        Raises RemovedFromCluster, OutdatedMetadata, FeatureLevelTooLow.
         """
+        parts = self._parts
+        is_only_voter = parts.proposer.log.core.configuration.voters == {parts.me.node_id}
+        if self._run.has_copied_metadata and is_only_voter and listening_time_s(parts.settings):
+            await parts.lifecycle.unless_failed(asyncio.sleep(COPY_WAIT_S))
         self.registration.listen_address = listen_address
         await self.registration.register()
         if self._multi_node is not None:
@@ -180,7 +198,7 @@ class Cluster:
     async def _load_multi_node(self) -> MultiNode:
         from walrusmq.broker.cluster.multi_node import MultiNode
 
-        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self.counters)
+        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self._run, self.counters)
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
         multi_node.handlers.streamed = lambda *arguments: self.streamed(*arguments)

@@ -19,6 +19,26 @@ class RemovedFromCluster(Exception):
         )
 
 
+class OutdatedMetadata(Exception):
+    """The node's metadata is a copy from a time when it was the only voter. It would lead a second cluster."""
+
+    def __init__(self, folder: str, controller: int) -> None:
+        super().__init__(
+            f"the metadata in {folder} is from before node {controller} became a voter, and can't catch up with its "
+            "cluster: put the latest metadata folder back, or start this node with an empty data.dir and with join"
+        )
+
+
+class FeatureLevelTooLow(Exception):
+    """The setting ``feature.level.max`` is below the cluster's level."""
+
+    def __init__(self, highest: int | None, level: int) -> None:
+        super().__init__(
+            f"feature.level.max is {highest}, but the cluster is already at feature level {level}, and a level never "
+            f"falls: set it to {level} or more, or leave it out"
+        )
+
+
 class LastVoter(KafkaError):
     """The node is the only voter."""
 

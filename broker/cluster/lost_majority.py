@@ -118,6 +118,10 @@ class StoppedMember:
         if self.node_id in self._image.removed_nodes:
             raise RemovedFromCluster(self.node_id)
 
+    def confirm_move(self) -> None:
+        """Record that the folder's metadata is the node's latest, so that it votes at once. Raises OSError."""
+        self._folder.stamps.mark_as_moved()
+
     def without(self, lost: Collection[int]) -> Loss:
         """Work out the effect of dropping these nodes. Raises NotRecoverable if that is impossible or unnecessary."""
         voters = self.members.voters

@@ -35,6 +35,8 @@ LEADERLESS_CHECKS = 3
 """How many checks must find no leader before the others are asked. An election takes less time."""
 MAX_CHECKS_BETWEEN = 10
 """While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
+CHECKS_PER_GREETING = 2
+"""A founder that has lost its folder listens for a little longer than that (see ``founding``)."""
 MAX_ASKED = 64
 """The limit on addresses per attempt: the members, those in ``join``, and those that they refer to."""
 RETRY_S = 0.2
@@ -58,6 +60,8 @@ class Joined(NamedTuple):
     members: dict[int, Address]
     """The other members' addresses, used until the log has them."""
     has_zero_epochs: bool = False
+    replaces: tuple[int, int] | None = None
+    """See `NodeIdentity.replaces`."""
 
 
 class Joining:
@@ -106,7 +110,7 @@ class Joining:
             except TransportError as error:
                 return None, f"{address}: {error}"
             if response.error_code == ErrorCode.NONE:
-                return Joined(response.node_id, response.cluster_id, members_in(response), response.has_zero_epochs), ""
+                return _joined(response), ""
             if response.error_code in FINAL:
                 raise JoinRefused(f"{address} refuses: {response.error_message}")
             controller = controller_in(response)
@@ -114,6 +118,11 @@ class Joining:
                 return None, f"{address}: {response.error_message}"
             address = controller
         return None, f"{address} doesn't know a reachable controller"
+
+
+def _joined(response: JoinClusterResponse) -> Joined:
+    replaces = (response.replaced_node_id, response.replaced_incarnation) if response.replaced_node_id >= 0 else None
+    return Joined(response.node_id, response.cluster_id or "", members_in(response), response.has_zero_epochs, replaces)
 
 
 def members_in(response: JoinClusterResponse) -> dict[int, Address]:
@@ -181,7 +190,7 @@ class Membership:
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1
-                if look % MAX_CHECKS_BETWEEN == 0:
+                if look % CHECKS_PER_GREETING == 0:
                     await self._greet_seeds()
             is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
             has_moved = not leaderless and not self._proposer.log.is_alone and self.is_elsewhere

@@ -7,6 +7,7 @@ import logging
 import socket
 from typing import Any
 
+from walrusmq.broker.cluster.abstention import Abstention
 from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.broker.cluster.controller import Controller
@@ -18,6 +19,8 @@ from walrusmq.broker.cluster.peer_calls import Peers
 from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
+from walrusmq.broker.cluster.replacement import remove_predecessor
+from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
@@ -49,8 +52,10 @@ class MultiNode:
     """Assembles the components that talk to other nodes."""
 
     def __init__(
-        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, counters: TransportCounters
-    ) -> None:
+        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: Run,
+        counters: TransportCounters,
+    ) -> None:  # fmt: skip
+        self._parts = parts
         self._me = parts.me
         self._clock = parts.clock
         self._image = parts.image
@@ -61,9 +66,10 @@ class MultiNode:
         self.handlers = PeerHandlers()
         self.applied_here = AppliedHere()
         self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
+        self._abstention = abstention = Abstention(parts, run, self.request)
         self.peers = Peers(
             parts, self.handlers, counters, when_moved=registration.renew_if_moved, when_lost=self._lost,
-            when_connected=self._connected,
+            when_connected=self._connected, drops=abstention.drops,
         )  # fmt: skip
         self.controller = Controller(parts)
         self._crashes = Crashes(parts, self.peers.transport, self.controller)
@@ -74,8 +80,9 @@ class MultiNode:
             introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
         self.segment = NodeStatus(
-            parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago
-        )
+            parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
+            is_copy=lambda: abstention.is_behind,
+        )  # fmt: skip
         self._heartbeats = Heartbeats(parts, registration, self.request, callbacks.live_until)
         self.handlers.add(
             {
@@ -107,6 +114,8 @@ class MultiNode:
         self._tasks.run(self._registration.store_run(), "storing the id of this run")
         self.controller.start()
         self._tasks.run(self.membership.watch(), "monitoring the membership")
+        self._tasks.run(self._abstention.watch(), "waiting for the right to vote")
+        self._tasks.run(remove_predecessor(self._parts, self.removal), "removing the node that this one replaces")
         self.on_change(self._clock.monotonic())
 
     async def stop(self) -> None:

@@ -62,6 +62,7 @@ class NodeStatus:
         send_request: SendRequest,
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
+        is_copy: Callable[[], bool],
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes held here.
 
@@ -75,6 +76,7 @@ class NodeStatus:
         self._send_request = send_request
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago
+        self._is_copy = is_copy
         self.internal_address: HostPort = ("", 0)
         """The address for other nodes."""
         self._shared_work = SharedWork()
@@ -106,6 +108,7 @@ class NodeStatus:
             term=core.term,
             log_end=core.commit + 1,
             members=[self._member_state(member) for member in core.configuration.members],
+            is_copy=self._is_copy(),
         )
 
     def _member_state(self, member: Member) -> MemberState:

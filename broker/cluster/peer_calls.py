@@ -15,7 +15,8 @@ from walrusmq.broker.cluster.membership import Joined, Joining
 from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, FEATURE_LEVEL
+from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.feature_levels import highest_level
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import ProposalRefused, ProposalUncertain
 from walrusmq.consensus.raft.configuration import Configuration
@@ -47,7 +48,7 @@ class Peers:
     def __init__(
         self, parts: NodeParts, handlers: PeerHandlers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
-        when_connected: Callable[[int], None],
+        when_connected: Callable[[int], None], drops: Callable[[Message], bool],
     ) -> None:  # fmt: skip
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
         self._me = parts.me
@@ -58,6 +59,7 @@ class Peers:
         self._when_moved = when_moved
         self._when_lost = when_lost
         self._when_connected = when_connected
+        self._drops = drops
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
         """The address of another machine. The route to it determines this node's advertised address."""
@@ -174,14 +176,17 @@ class Peers:
 
     def _join_request(self, node_id: int, cluster_id: str | None) -> JoinClusterRequest:
         host, port = self.reached_at(self._bound)
+        advertised_host, advertised_port = self._settings.advertised_listener or ("", 0)
         return JoinClusterRequest(
             node_id=node_id, cluster_id=cluster_id, start_id=self._start_id, host=host, port=port,
-            version=walrusmq.__version__, format_version=FORMAT_VERSION, feature_level=FEATURE_LEVEL,
+            version=walrusmq.__version__, format_version=FORMAT_VERSION,
+            feature_level=highest_level(self._settings.feature_level_max),
+            advertised_host=advertised_host, advertised_port=advertised_port,
         )  # fmt: skip
 
     def received(self, node_id: int, message: Message) -> None:
         """Handle a Raft message, if it is valid and comes from a member."""
-        if not self._is_open:
+        if not self._is_open or self._drops(message):
             return
         if not self._is_member(node_id):
             self._ignore(node_id, "it isn't a member of the cluster")
@@ -230,7 +235,8 @@ class Peers:
 
     def send(self, node_id: int, message: Message) -> None:
         """Send a Raft message. It may be lost."""
-        self._relays.send(node_id, message)
+        if not self._drops(message):
+            self._relays.send(node_id, message)
 
     async def forward(self, node_id: int, command: bytes, timeout_s: float) -> tuple[int, int]:
         """Forward a command to the leader, and return its position in the log.

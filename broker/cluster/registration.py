@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 import walrusmq
+from walrusmq.broker.cluster.errors import FeatureLevelTooLow
 from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import NodeIdentity
@@ -21,7 +22,8 @@ from walrusmq.broker.metadata.commands import (
     ResourceType,
     SetConfigs,
 )
-from walrusmq.broker.metadata.image import ClusterImage, NodeRemoved
+from walrusmq.broker.metadata.feature_levels import highest_level
+from walrusmq.broker.metadata.image import ClusterImage, FeatureLevelRefused, NodeRemoved
 from walrusmq.broker.metadata.image_parts import NodeImage
 from walrusmq.broker.metadata.members import DRAINING
 from walrusmq.broker.metadata.proposer import Proposer
@@ -70,7 +72,7 @@ class Registration:
     async def register(self) -> None:
         """Register, and again if that is outdated by then. Retries while there is no controller.
 
-        Raises RemovedFromCluster.
+        Raises RemovedFromCluster, FeatureLevelTooLow.
         """
         self._is_registering = True
         try:
@@ -92,6 +94,8 @@ class Registration:
                     self._proposer.propose(self._command(addresses))
                 )
                 break
+            except FeatureLevelRefused as error:
+                raise FeatureLevelTooLow(self._settings.feature_level_max, self._image.feature_level) from error
             except NodeRemoved:
                 # the others may still need its vote, so wait until a controller expels it
                 await self._lifecycle.unless_failed(asyncio.get_running_loop().create_future())
@@ -209,6 +213,7 @@ class Registration:
             run_id=self._run.id,
             previous_run_id=self._run.previous_id,
             loss=self._run.loss,
+            highest_feature_level=highest_level(self._settings.feature_level_max),
         )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.whole_files import read_whole, write_durably
-from walrusmq.segments.folder_use import RUN_FILE, TOPICS_FOLDER, Restored, may_have_lost_power
+from walrusmq.segments.folder_use import RUN_FILE, TOPICS_FOLDER, USE_FILE, Restored, may_have_lost_power
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ class Run:
         self.previous_id = ZERO_UUID
         self.loss = Loss.NONE
         """What the next registration must report."""
+        self.has_copied_metadata = False
+        """Whether the metadata may be older than it was in an earlier run."""
         self._files: Files = store.files
         self._folder = store.folder
         self._background = store.background
@@ -42,6 +44,7 @@ class Run:
 
     def look_back(self, restored: Restored) -> None:
         """Find what was lost, before the store removes the marker of a clean stop. Raises OSError."""
+        self.has_copied_metadata = restored.metadata
         files, content = self._files, read_whole(self._files, self._path) or b""
         try:
             self.previous_id = uuid.UUID(content.removesuffix(UNSYNCED_MARK).decode()).bytes
@@ -57,6 +60,10 @@ class Run:
                 write_durably(files, self._path, content + UNSYNCED_MARK)
             except OSError:  # the disk may be full
                 self._remove()
+
+    def note_empty_metadata(self) -> None:
+        """The metadata log is empty. If the node has registered before, it has lost that log."""
+        self.has_copied_metadata |= self._files.exists(os.path.join(self._folder, USE_FILE))
 
     def lose_records(self) -> None:
         """Note a loss in this run. If the node dies before it has reported that, the next start does."""

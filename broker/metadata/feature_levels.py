@@ -17,6 +17,11 @@ logger = logging.getLogger("walrusmq.metadata")
 RETRY_S = 1.0
 
 
+def highest_level(held_at: int | None) -> int:
+    """The highest level with which a node registers, given its ``feature.level.max``."""
+    return FEATURE_LEVEL if held_at is None else min(held_at, FEATURE_LEVEL)
+
+
 class FeatureLevels:
     """Runs on every node. A repeated command has no effect, and the image refuses a level that some node lacks."""
 

@@ -167,6 +167,12 @@ class Settings(TopicDefaults):
         "restarts.",
         is_changeable=True,
     )
+    feature_level_max: int | None = ours(
+        Integer(1, MAX_INT32),
+        None,
+        "Hold the cluster's feature level at this one or below, so that an upgrade can still be rolled back. It can't "
+        "be below the present level. Unset: the level rises as soon as all nodes support a higher one.",
+    )
 
     # Topics and their upkeep
     auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")

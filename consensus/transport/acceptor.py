@@ -145,10 +145,11 @@ class Acceptor:
     def refused(self, connection: AcceptedConnection, reason: str, why: str) -> None:
         """Count a refused connection, and log it with rate limiting.
 
-        Nothing is logged while this node is joining: others connect as soon as they know of it.
+        Nothing is logged while this node is joining: others connect as soon as they know of it. Nor if the caller wants
+        another node, such as a dead one that this one has replaced: it logs that itself.
         """
         self._counters.connections_refused[reason] += 1
-        if reason == HelloError.NOT_JOINED.name.lower():
+        if reason in (HelloError.NOT_JOINED.name.lower(), HelloError.OTHER_NODE.name.lower()):
             return
         more = self._refusal_lines.take(self.now_ms() / 1000)
         if more is not None:

@@ -27,7 +27,13 @@ from walrusmq.consensus.transport.errors import (
     WrongSecret,
     hello_refused,
 )
-from walrusmq.consensus.transport.framing import read_request, read_response, request_frame, response_frame
+from walrusmq.consensus.transport.framing import (
+    REQUEST_HEADER_BYTES,
+    read_request,
+    read_response,
+    request_frame,
+    response_frame,
+)
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Role, Secret
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -247,7 +253,10 @@ class AcceptorHello:
         if me.cluster_id is None:
             raise NotJoined(f"{me} here hasn't joined any cluster yet")
         if hello.cluster_id != me.cluster_id and (hello.cluster_id is not None or purpose is not Purpose.JOIN):
-            raise OtherCluster(f"{who} belongs to cluster {hello.cluster_id}, {me} here to {me.cluster_id}")
+            raise OtherCluster(
+                f"{who} belongs to cluster {hello.cluster_id}, {me} here to {me.cluster_id}: if {me} has lost its "
+                "data folder, start it again with an empty one, and with join"
+            )
         if hello.expected_node_id not in (NO_NODE, me.node_id):
             raise OtherNode(f"{me} listens here, not node {hello.expected_node_id}: check its address")
         if hello.node_id == me.node_id != NO_NODE:
@@ -277,6 +286,13 @@ class AcceptorHello:
             self.refusal = refusal
             response.error_code, response.error_message = refusal.code, str(refusal)
         return codec(HelloProofResponse, HELLO_VERSION).encode(response)
+
+
+def read_hello(frame: bytes) -> HelloRequest:
+    """The hello in a connection's first frame, unchecked. Raises MalformedMessage."""
+    if len(frame) < REQUEST_HEADER_BYTES or (start := read_request(frame)).api_key != HELLO_KEY:
+        raise MalformedMessage("a hello was expected")
+    return _decode(HelloRequest, frame[start.body :])
 
 
 def _purpose(hello: HelloRequest) -> Purpose:

@@ -24,7 +24,7 @@ STABLE_S = 1.0
 MAX_REASONS = 16
 #: The longest pause before a control link tries a closed port again. A node that starts there with an empty folder
 #: must hear of this cluster before it founds another.
-CLOSED_PORT_RETRY_MS = 100
+CLOSED_PORT_RETRY_MS = 50
 
 Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
 

@@ -136,11 +136,14 @@ async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str
 
 @node.command("recover")
 @click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
+@click.option("--moved", is_flag=True, help="The folder isn't an older copy: the node may vote as soon as it starts.")
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
 @click.option("--yes", is_flag=True, help="Don't ask.")
 @json_option
-def recover(lost: list[int] | None, data_dir: str | None, config: str | None, yes: bool, as_json: bool) -> int:
+def recover(
+    lost: list[int] | None, moved: bool, data_dir: str | None, config: str | None, yes: bool, as_json: bool
+) -> int:
     """Recover a node after the majority of the voters was lost for good.
 
     The node continues without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
@@ -148,7 +151,7 @@ def recover(lost: list[int] | None, data_dir: str | None, config: str | None, ye
     """
     from walrusmq.cli.recover import recover
 
-    return recover(data_dir, config, lost, is_sure=yes, as_json=as_json)
+    return recover(data_dir, config, lost, is_moved=moved, is_sure=yes, as_json=as_json)
 
 
 async def _remove(request: UnregisterBrokerRequest, admin: Admin, *, as_json: bool) -> None:

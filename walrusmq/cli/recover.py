@@ -17,15 +17,28 @@ MAX_TOPICS_SHOWN = 10
 
 
 def recover(
-    data_dir: str | None, config: str | None, lost: Sequence[int] | None, *, is_sure: bool, as_json: bool
+    data_dir: str | None,
+    config: str | None,
+    lost: Sequence[int] | None,
+    *,
+    is_moved: bool,
+    is_sure: bool,
+    as_json: bool,
 ) -> int:
     """Show the node's log position. With ``lost``, ask for confirmation and drop those nodes."""
     if as_json and lost is not None and not is_sure:
         raise click.UsageError("--json can't ask you to confirm: add --yes")
+    if is_moved and lost is not None:
+        raise click.UsageError("give either --lost or --moved")
     try:
         given = {} if data_dir is None else {"data.dir": data_dir}
         member = StoppedMember(Settings.load(given, os.environ, config).data_dir)
         try:
+            if is_moved:
+                member.confirm_move()
+                told = f"Node {member.node_id} will vote as soon as it starts."
+                show_result(as_json, {"node_id": member.node_id, "moved": True}, told)
+                return 0
             return _recover(member, lost, is_sure, as_json)
         finally:
             member.close()

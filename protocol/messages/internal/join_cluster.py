@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uint16, Uuid
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -23,6 +23,9 @@ class JoinClusterRequest:
     version: str = field(String, "0+")
     format_version: int = field(Int32, "0+")
     feature_level: int = field(Int32, "0+")
+    advertised_host: str = field(String, "0+", tag=0)
+    """That of its ``advertised.listener``, if it has one."""
+    advertised_port: int = field(Uint16, "0+", tag=1)
 
 
 @struct
@@ -51,3 +54,6 @@ class JoinClusterResponse:
     members: list[Member] = field(Array(Member), "0+")
     has_zero_epochs: bool = field(Bool, "0+", tag=0)
     """How the cluster reads the commands of feature level 1."""
+    replaced_node_id: int = field(Int32, "0+", tag=1, default=-1)
+    """The node that was in this one's place before, and has lost its data folder."""
+    replaced_incarnation: int = field(Int64, "0+", tag=2)

@@ -1,0 +1,78 @@
+"""A node whose metadata is a copy, or is lost, may have forgotten its votes, and entries that it had confirmed.
+
+So it takes no part in elections until it has caught up with a controller that the others have elected. But if so many
+voters are copies that the others have no majority, the whole cluster has been restored or moved, and the copies vote.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from walrusmq.broker.cluster.errors import OutdatedMetadata
+from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.messages.internal.describe_members import DescribeMembersRequest, DescribeMembersResponse
+
+logger = logging.getLogger("walrusmq.cluster")
+
+ASK_EVERY_S = 0.1
+ASK_TIMEOUT_MS = 500
+WARN_AFTER_S = 5.0
+"""Longer than an election, and than nodes need that start together."""
+
+
+class Abstention:
+    """Decides which Raft messages a node drops. They may be lost anyway, so that is always safe."""
+
+    def __init__(self, parts: NodeParts, run: Run, send_request: SendRequest) -> None:
+        self._parts = parts
+        self._run = run
+        self._send_request = send_request
+        self._may_vote = False
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether this node's metadata is a copy, and hasn't caught up."""
+        return self._run.has_copied_metadata and self._parts.me.incarnation < 0
+
+    def drops(self, message: Message) -> bool:
+        """Whether a message is dropped, in either direction. Fails the node if it proves that it can't catch up."""
+        if not self.is_behind:
+            return False
+        me, voters = self._parts.me.node_id, self._parts.proposer.log.core.configuration.voters
+        is_other_leaders = isinstance(message, AppendRequest) and message.sender != me
+        if is_other_leaders and voters == {me} and message.sender not in self._parts.image.removed_nodes:
+            self._parts.lifecycle.fail(OutdatedMetadata(self._parts.settings.data_dir, message.sender))
+        return not self._may_vote and isinstance(message, VoteRequest | TimeoutNow)
+
+    async def watch(self) -> None:
+        """Ask the other voters whether they are copies too, until this node may vote."""
+        parts, has_warned = self._parts, False
+        began_s = parts.clock.monotonic()
+        while self.is_behind:
+            voters = parts.proposer.log.core.configuration.voters
+            are_copies = await asyncio.gather(*map(self._is_copy, voters - {parts.me.node_id}))
+            if voters and 2 * are_copies.count(False) <= len(voters):
+                self._may_vote = True
+                return
+            if not has_warned and parts.clock.monotonic() >= began_s + WARN_AFTER_S:
+                has_warned = True
+                logger.warning(
+                    "this node's metadata is a copy, so it doesn't vote until the other nodes have brought it up to "
+                    "date: start them. If the folder was only moved, and is this node's latest, stop the node and run "
+                    "`walrusmq node recover --moved --data-dir %s`",
+                    parts.settings.data_dir,
+                )
+            await asyncio.sleep(ASK_EVERY_S)
+
+    async def _is_copy(self, node_id: int) -> bool:
+        try:
+            view: DescribeMembersResponse = await self._send_request(node_id, DescribeMembersRequest(), ASK_TIMEOUT_MS)
+        except TransportError as error:
+            logger.debug("asking node %d whether its metadata is a copy: %s", node_id, error)
+            return False
+        return view.is_copy

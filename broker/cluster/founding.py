@@ -1,0 +1,69 @@
+"""Keeps a node that has lost its data folder from founding a second cluster.
+
+The founder has no ``join`` setting. But the other nodes keep dialing its address. So before a node with an empty folder
+founds a cluster at an address that was chosen for it, it listens for a moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import socket
+
+from walrusmq.broker.settings import Settings
+from walrusmq.protocol.errors import MalformedMessage
+from walrusmq.runtime.address import Address
+
+logger = logging.getLogger("walrusmq.cluster")
+
+LOCAL_WAIT_S = 0.15
+"""Other nodes try a closed port several times within this."""
+NETWORK_WAIT_S = 1.5
+"""A container may have a new IP address. Other nodes then find it by the name in their ``join``, once a second."""
+
+
+def listening_time_s(settings: Settings) -> float:
+    """How long a node listens for its cluster. One that shows no sign of having a cluster doesn't wait."""
+    if not settings.is_given("internal.listen") or not settings.internal_listen.port:
+        return 0.0
+    return LOCAL_WAIT_S if settings.cluster_secret is None else NETWORK_WAIT_S
+
+
+async def wait_for_cluster(listening: socket.socket, settings: Settings) -> Address | None:
+    """The address of a node that expects a member of its cluster here, if one connects in time.
+
+    Nothing is believed yet: the secret is checked when this node joins. Other callers are cut off, and retry.
+    """
+    loop = asyncio.get_running_loop()
+    listening.setblocking(False)
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(listening_time_s(settings)):
+            while True:
+                connection, _ = await loop.sock_accept(listening)
+                with connection:
+                    if (caller := await _member_calling(connection, settings)) is not None:
+                        return caller
+    return None
+
+
+async def _member_calling(connection: socket.socket, settings: Settings) -> Address | None:
+    from walrusmq.consensus.transport.framing import PREFIX_BYTES
+    from walrusmq.consensus.transport.hello import read_hello
+    from walrusmq.consensus.transport.limits import UNPROVEN_FRAME_BYTES
+
+    try:
+        received = await asyncio.get_running_loop().sock_recv(connection, UNPROVEN_FRAME_BYTES)
+        hello = read_hello(received[PREFIX_BYTES:])
+    except (MalformedMessage, OSError) as error:
+        logger.debug("a connection to internal.listen began without a hello: %s", error)
+        return None
+    caller = Address(hello.listen_host or "", hello.listen_port)
+    if hello.cluster_id is None or settings.cluster_id not in (None, hello.cluster_id) or not caller.is_possible:
+        return None
+    logger.warning(
+        "the data folder is empty, and node %d at %s expects a member of its cluster here: joining that cluster. To "
+        "found a new one instead, stop its nodes, or choose another internal.listen",
+        hello.node_id, caller,
+    )  # fmt: skip
+    return caller

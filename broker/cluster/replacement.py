@@ -1,0 +1,64 @@
+"""A node that joins with an empty folder in the place of a dead one gets a new id, and has the old one removed.
+
+Its place is its internal address. A pod or a container may get another one, so an ``advertised.listener`` that no
+running node has counts first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Set
+
+from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
+from walrusmq.broker.cluster.removal import Removal
+from walrusmq.broker.metadata.image import ClusterImage, NodeImage
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.raft.configuration import Configuration
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
+
+logger = logging.getLogger("walrusmq.cluster")
+
+RETRY_S = 0.5
+REFUSED_RETRY_S = 5.0
+"""Often enough to keep the old node marked as leaving."""
+
+
+def predecessor(
+    request: JoinClusterRequest, image: ClusterImage, members: Configuration, running: Set[int]
+) -> NodeImage | None:
+    """The registered node in whose place an empty one asks to join."""
+    if request.cluster_id is not None:
+        return None
+    advertised = (request.advertised_host, request.advertised_port) if request.advertised_host else None
+    found = [node for node in image.nodes.values() if advertised and node.listeners.get(CLIENT_LISTENER) == advertised]
+    if not found or any(node.id in running for node in found):
+        here = {each.node_id for each in members.members if (each.host, each.port) == (request.host, request.port)}
+        found = [node for node in image.nodes.values() if node.id in here and not _has_other_name(node, advertised)]
+    return max(found, key=lambda node: node.incarnation, default=None)
+
+
+def _has_other_name(node: NodeImage, advertised: tuple[str, int] | None) -> bool:
+    """Whether both have an ``advertised.listener``, and they differ: the IP address has only been given out again."""
+    return (
+        advertised is not None and NETWORK_ADDRESS in node.listeners and node.listeners[CLIENT_LISTENER] != advertised
+    )
+
+
+async def remove_predecessor(parts: NodeParts, removal: Removal) -> None:
+    """Keep asking until the node that this one has replaced is removed, or has started again."""
+    me, image = parts.me, parts.image
+    if me.replaces is None:
+        return
+    node_id, incarnation = me.replaces
+    await parts.proposer.log.wait_until(lambda: image.is_current(me.node_id, me.incarnation), None)
+    request, has_warned = RemoveNodeRequest(node_id=node_id, replaced_incarnation=incarnation), False
+    while node_id in image.nodes and image.nodes[node_id].incarnation == incarnation:
+        code, message = await removal.remove_node(request)
+        is_refused = code == ErrorCode.POLICY_VIOLATION
+        if is_refused and not has_warned:
+            has_warned = True
+            logger.error("this node replaces node %d, which can't be removed yet: %s", node_id, message)
+        await asyncio.sleep(REFUSED_RETRY_S if is_refused else RETRY_S)

@@ -1,0 +1,98 @@
+"""A node that comes back with an empty folder replaces the one that it was."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, create_topic, running_node
+from support.embedded_clusters import again, members, put, roll, three_nodes, voters
+from support.image_commands import Applied, register
+from support.waiting import until
+
+from walrusmq.broker.cluster import founding
+from walrusmq.broker.cluster.replacement import predecessor
+from walrusmq.broker.metadata.commands import CommandListener
+from walrusmq.broker.node import Node
+from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+
+
+def address_of(node: Node) -> str:
+    return str(node.settings.internal_listen)
+
+
+async def wipe(node: Node) -> None:
+    await node.kill()
+    shutil.rmtree(node.settings.data_dir)
+
+
+@pytest.mark.slow
+async def test_all_three_disks_are_lost_in_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with three_nodes(tmp_path) as first, AsyncExitStack() as stack:
+        nodes, cluster_id = list(first), first[0].cluster_id
+        monkeypatch.setattr(founding, "LOCAL_WAIT_S", 10.0)  # the machine may be busy
+        for place, expected in ((2, {1, 2, 4}), (0, {2, 4, 5}), (1, {4, 5, 6})):
+            join = {"join": address_of(nodes[0])} if place else {}  # the founder has none
+            await wipe(nodes[place])
+            nodes[place] = node = await stack.enter_async_context(again(nodes[place], node_id=place + 1, **join))
+            await until(lambda: all(voters(each) == members(each) == expected for each in nodes))  # noqa: B023
+            assert (node.cluster_id, set(node.image.nodes)) == (cluster_id, expected)
+        await nodes[0].stop()
+        async with again(nodes[0], node_id=1) as restarted:
+            assert restarted.node_id == 5
+
+
+@pytest.mark.slow
+async def test_a_replaced_node_with_the_only_copy_stays_but_loses_its_vote(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with three_nodes(tmp_path) as (one, two, three):
+        async with await Wire.to(one) as wire:
+            await create_topic(wire, "t")
+        await roll([one, two, three], "t", 3)
+        await put([one, two, three], "t", b"lost")
+        await wipe(three)
+        async with again(three, join=address_of(one)):
+            await until(lambda: voters(one) == {1, 2, 4} and "can't be removed yet" in caplog.text)
+            assert "`walrusmq node remove 3 --lose-records`" in caplog.text
+            assert one.image.nodes[3].is_leaving
+
+
+@pytest.mark.slow
+async def test_a_node_at_another_address_replaces_nobody(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, _, three):
+        await three.kill()
+        await until(lambda: not one.image.is_live(3))
+        async with running_node(tmp_path / "4", join=address_of(one)) as four:
+            assert four.me.replaces is None
+
+
+def pod(node_id: int, name: str) -> object:
+    listeners = [
+        CommandListener(name="CLIENT", host=name, port=9092),
+        CommandListener(name="NETWORK", host=f"10.0.0.{node_id}", port=9092),
+    ]
+    return register(node_id, listeners=listeners)
+
+
+@pytest.mark.parametrize(
+    ("names", "host", "name", "replaced"),
+    [
+        ("abc", "10.0.0.9", "c", 3),
+        ("abc", "10.0.0.3", "", 3),
+        ("abc", "10.0.0.3", "d", None),
+        ("abc", "10.0.0.9", "b", None),
+        ("aaa", "10.0.0.9", "a", None),
+        ("aaa", "10.0.0.3", "a", 3),
+    ],
+    ids=["same name", "same address", "reused address", "running", "shared name", "shared name, same address"],
+)
+def test_a_pod_is_known_by_its_name_before_its_address(names: str, host: str, name: str, replaced: int | None) -> None:
+    image = Applied(*(pod(node_id, each) for node_id, each in enumerate(names, 1))).image
+    configuration = Configuration(tuple(Member(each, f"10.0.0.{each}", 9093, is_voter=True) for each in (1, 2, 3)))
+    request = JoinClusterRequest(host=host, port=9093, advertised_host=name, advertised_port=9092)
+    found = predecessor(request, image, configuration, {1, 2})
+    assert (found and found.id) == replaced
