@@ -9,7 +9,7 @@ from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, Image, a_partition, a_store, append, roll
 
 from walrusmq.segments.local_segments import LocalSegment
-from walrusmq.segments.log.producers import encode_snapshot
+from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot, encode_snapshot
 
 LENGTH_AT = 8
 """The position of the length field in a batch header."""
@@ -39,7 +39,9 @@ async def test_a_batch_with_a_damaged_header_is_sent_unchanged(tmp_path: Path) -
 async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)
-    await store.take_offer("t", TOPIC_ID, 0, 2, 10, encode_snapshot([]))
+    await store.take_offer(
+        "t", TOPIC_ID, 0, 2, 10, encode_snapshot([ProducerSnapshot(7, 0, 0, (ProducerBatch(0, 9, 0, 10, 0),))])
+    )
     disk.power_off()
     await store.stop()
     disk.power_on()

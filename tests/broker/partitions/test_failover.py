@@ -1,0 +1,187 @@
+"""A shared segment that has lost its leader: where it ends, who may say so, and when it waits instead."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+from support.copied_topic import Nodes, copied_topic
+from support.crash_disk import CrashDisk
+from support.embedded import Wire
+from support.reading import only_partition
+from support.waiting import until
+
+from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
+from walrusmq.protocol.errors import ErrorCode, NotCoordinator
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.protocol.records.batch import Producer
+
+
+def wipe_topics(nodes: Nodes, node_id: int) -> None:
+    folder = nodes.folder / str(node_id)
+    shutil.rmtree(folder / "topics")
+    nodes.disks[node_id] = CrashDisk(folder)
+
+
+async def waits(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    await until(lambda: "so it waits for node 2" in caplog.text)
+    assert nodes.partition().open.id == 1
+
+
+@pytest.mark.parametrize("leader", [1, 2], ids=["the controller", "another node"])
+async def test_a_killed_leader_is_replaced_without_waiting_for_its_lease(tmp_path: Path, leader: int) -> None:
+    others = [each for each in (1, 2, 3) if each != leader]
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(leader, *others)
+        await nodes.put(b"first", b"second")
+        await nodes.kill(leader)
+        await nodes.has_members(*others)
+        assert nodes.partition().open.leader_epoch > 0
+        assert await nodes.put(b"third") == 2
+        assert await nodes.read() == {0: b"first", 1: b"second", 2: b"third"}
+
+
+@pytest.mark.parametrize("behind", [1, 3])
+async def test_the_longest_copy_counts_and_a_retried_batch_is_stored_once(tmp_path: Path, behind: int) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first", producer=Producer(7, 0, 0))
+        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+        await nodes.put(b"other", producer=Producer(8, 0, 0))
+        nodes.deafen(behind)
+        sending = asyncio.create_task(nodes.send(b"unanswered", producer=Producer(8, 0, 1)))
+        await until(lambda: nodes.end_offset(4 - behind) == 3)
+        sending.cancel()
+        nodes[behind].cluster.streamed = nodes[behind].partitions._shared._followers.streamed
+        await nodes.kill(2)
+        await nodes.has_members(1, 3)
+        assert nodes.log_path(1, 2).read_bytes() == nodes.log_path(3, 2).read_bytes()
+        assert await nodes.put(b"first", producer=Producer(7, 0, 0)) == 0
+        assert await nodes.put(b"unanswered", producer=Producer(8, 0, 1)) == 2
+        assert await nodes.read() == {0: b"first", 1: b"other", 2: b"unanswered"}
+
+
+async def test_a_leader_that_is_declared_dead_while_it_runs_says_that_the_outcome_is_unknown(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        with nodes.disks[3].held("fdatasync"):
+            sending = asyncio.create_task(nodes.send(b"second"))
+            await until(lambda: nodes.end_offset(1) == 2)
+            await nodes[1].proposer.propose(EndSession(node_id=2, incarnation=nodes[2].me.incarnation))
+            assert (await sending).error_code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+        assert await nodes.read() == {0: b"first", 1: b"second"}
+
+
+async def test_a_leader_without_a_lease_tells_no_offsets_and_coordinates_no_groups(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes, await Wire.to(nodes[2]) as wire:
+        await nodes.create(2, 3, 1)
+        coordinator = nodes[2].coordinator
+        await coordinator._log.make()
+        group = next(each for each in map(str, range(100)) if coordinator._log.leader_of(each) == 2)
+        assert coordinator.group(group) is None
+        nodes[2].store.shared.lease.now_s = lambda: float("inf")
+        request = ListOffsetsRequest(
+            replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=-1)])]
+        )
+        assert only_partition(await wire.ask(request, 7)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        with pytest.raises(NotCoordinator):
+            coordinator.group(group)
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill", "power"])
+async def test_two_nodes_continue_after_all_three_have_ended(tmp_path: Path, ending: str) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first", producer=Producer(7, 0, 0))
+        if ending == "stop":
+            await asyncio.gather(*(nodes.pop(node_id).stop() for node_id in (1, 2, 3)))
+        else:
+            await nodes.kill(1, 2, 3, loses_power=ending == "power")
+        await nodes.start(1, 3)
+        await nodes.has_members(1, 3)
+        assert await nodes.put(b"first", producer=Producer(7, 0, 0)) == 0
+        assert await nodes.put(b"second", producer=Producer(7, 0, 1)) == 1
+
+
+async def test_a_wiped_member_is_filled_from_a_witness(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        await nodes.kill(1, 2, 3)
+        wipe_topics(nodes, 3)
+        await nodes.start(1, 3)
+        await nodes.has_members(1, 3)
+        assert nodes.log_path(3).read_bytes() == nodes.log_path(1).read_bytes()
+        assert await nodes.read() == {0: b"first"}
+
+
+@pytest.mark.parametrize("loss", ["wiped", "rotten", "unsynced"])
+async def test_without_a_witness_the_partition_waits_for_the_last_member(
+    tmp_path: Path, loss: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path, fsync="never" if loss == "unsynced" else "batch") as nodes:
+        await nodes.create(2, 3, 1)
+        for value in (b"first", b"second"):
+            await nodes.put(value)
+        nodes.disks[2].power_off()
+        await asyncio.gather(nodes.kill(2), nodes.kill(1, 3, loses_power=loss == "unsynced"))
+        for node_id in (1, 3):
+            if loss == "wiped":
+                wipe_topics(nodes, node_id)
+            elif loss == "rotten":
+                for journal in tmp_path.glob(f"{node_id}/topics/journal*"):  # noqa: ASYNC240
+                    journal.unlink()
+                nodes.log_path(node_id).write_bytes(nodes.log_path(node_id).read_bytes().replace(b"first", b"fIrst"))
+        await nodes.start(1, 3)
+        await waits(nodes, caplog)
+        await nodes.start(2)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+        assert await nodes.read() == {0: b"first", 1: b"second"}
+
+
+async def test_an_unclean_election_goes_on_without_reusing_offsets(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"lost")
+        await nodes.kill(1, 2, 3)
+        wipe_topics(nodes, 1)
+        wipe_topics(nodes, 3)
+        await nodes.start(1, 3)
+        await waits(nodes, caplog)
+        configs = [NamedValue(name="unclean.leader.election.enable", value="true")]
+        await nodes[1].proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
+        await nodes.has_members(1, 3)
+        offset = await nodes.put(b"new")
+        assert offset > 0
+        assert await nodes.read() == {offset: b"new"}
+        assert "t-0 may have lost records from offset 0 on" in caplog.text
+
+
+async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        nodes.disks[2].fail("fdatasync", path="/topics/")
+        outcome = await nodes.send(b"second", producer=Producer(7, 0, 0))
+        assert outcome.error_code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+        assert nodes.partition().sealed[0].end_offset == 2
+        assert await nodes.put(b"second", producer=Producer(7, 0, 0)) == 1
+
+
+async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(partitions=300)
+        image, before = nodes[1].image, nodes[1].image.applied_index
+        await nodes.kill(3)
+        await until(lambda: not any(3 in each.open.members for _, _, each in image.partitions()))
+        assert image.applied_index - before < 150
+        assert min(image.led_counts[1], image.led_counts[2]) > 120
+        assert not image.sealed_segment_count
+        assert not list(tmp_path.glob("*/topics/*/*.log"))  # noqa: ASYNC240

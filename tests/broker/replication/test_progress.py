@@ -1,0 +1,59 @@
+from __future__ import annotations
+
+from walrusmq.broker.replication.progress import FRAME_BYTES, MAX_FRAMES, MAX_UNACKNOWLEDGED_BYTES, RUN_BYTES, Progress
+
+
+def test_the_batches_of_all_segments_share_a_frame_with_one_run_each() -> None:
+    progress = Progress[str, int]()
+    for segment, position in (("a", 0), ("b", 50), ("a", 2)):
+        progress.add(segment, position, b"xx", position + 2)
+    frame = progress.next_frame(0.0)
+    assert [(run.segment, run.position, run.size_bytes, run.end) for run in frame.runs] == [
+        ("a", 0, 4, 4),
+        ("b", 50, 2, 52),
+    ]
+    assert not progress.may_send
+
+
+def test_a_run_that_was_sent_never_grows() -> None:
+    progress = Progress[str, int]()
+    progress.add("a", 0, b"x", 1)
+    sent = progress.next_frame(0.0)
+    progress.add("a", 1, b"y", 2)
+    assert (sent.runs[0].end, progress.next_frame(0.0).runs[0].position) == (1, 1)
+
+
+def test_frames_are_limited_in_size_and_number_but_a_large_batch_travels() -> None:
+    progress = Progress[str, int]()
+    progress.add("a", 0, bytes(3 * FRAME_BYTES), 0)
+    for number in range(100):
+        progress.add("a", number, bytes(RUN_BYTES), number)
+    frames = []
+    while progress.may_send:
+        frames.append(progress.next_frame(0.0))
+    assert [frame.size_bytes for frame in frames] == [3 * FRAME_BYTES] + [FRAME_BYTES] * (MAX_FRAMES - 1)
+    assert progress.answered(frames[3])
+    assert progress.may_send
+
+
+def test_the_lag_is_that_of_the_oldest_unanswered_frame() -> None:
+    progress = Progress[str, int]()
+    frames = []
+    for now_s in (1.0, 2.0, 3.0):
+        progress.add("a", 0, b"x", 0)
+        frames.append(progress.next_frame(now_s))
+    progress.answered(frames[1])
+    assert progress.lag_s(5.0) == 4.0
+    progress.answered(frames[0])
+    assert progress.lag_s(5.0) == 2.0
+
+
+def test_giving_up_names_every_segment_with_bytes_and_ignores_late_answers() -> None:
+    progress = Progress[str, int]()
+    progress.add("sent", 0, bytes(MAX_UNACKNOWLEDGED_BYTES), 0)
+    frame = progress.next_frame(0.0)
+    progress.add("waiting", 0, b"x", 0)
+    assert progress.is_full
+    assert progress.give_up() == ["sent", "waiting"]
+    assert not progress.answered(frame)
+    assert (progress.unacknowledged_bytes, progress.lag_s(9.0)) == (0, 0.0)
