@@ -145,7 +145,7 @@ class MemberChanges:
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
         """The change that is due, and whether one may be due later."""
-        unproven = self._rejoins.unproven(self._parts.clock.monotonic(), self._parts.settings.replica_rejoin_ms / 1000)
+        unproven = self._rejoins.unproven(self._parts.clock.monotonic())
         later = wanted_change(self._image, partition, config, frozenset())
         return wanted_change(self._image, partition, config, unproven), later is not None
 

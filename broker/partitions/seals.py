@@ -208,7 +208,7 @@ class Seals:
         return topic is not None and topic.partitions[seal.index].open.id == seal.sealed.id
 
     def _rest(self, node_id: int) -> None:
-        self._rejoins.failed(node_id, self._parts.clock.monotonic(), self._parts.settings.replica_rejoin_ms / 1000)
+        self._rejoins.failed(node_id, self._parts.clock.monotonic())
 
 
 def _because(failed: Mapping[int, str]) -> str:

@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.commands import (
     CreatePartitions,
     CreateTopic,
     EndSession,
+    Loss,
     MarkLeaving,
     RegisterNode,
     RolloverReason,
@@ -56,7 +57,7 @@ class SharedSegments:
         self._rollovers = rollovers
         self._tasks = Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
-        self._rejoins = Rejoins()
+        self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
         self.stream = Stream(
             parts, store.appends, cluster.stream, cluster.has_stream, on_lost=self._lost,
             on_failed_sync=self._report_loss,
@@ -131,6 +132,8 @@ class SharedSegments:
             self._rejoins.started(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
                 self._rejoins.forgive()
+            elif command.loss == Loss.ANY:  # a disk whose syncs fail registers again and again
+                self._rest(command.node_id)
         self._failover.look()
         self._member_changes.look()
 
@@ -140,8 +143,11 @@ class SharedSegments:
         if topic is None or partition.is_gone:
             return
         if node_id in parts.image.current_members(topic.partitions[partition.index]):
-            self._rejoins.failed(node_id, parts.clock.monotonic(), parts.settings.replica_rejoin_ms / 1000)
+            self._rest(node_id)
         self._rollovers.begin(partition, "replica_lost")
+
+    def _rest(self, node_id: int) -> None:
+        self._rejoins.failed(node_id, self._parts.clock.monotonic())
 
     def _report_loss(self) -> None:
         if not self._tasks:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 MAX_DOUBLINGS = 5
 """With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
 FORGIVEN_S = 600.0
@@ -9,9 +11,11 @@ FORGIVEN_S = 600.0
 
 
 class Rejoins:
-    """One leader's experience with other nodes. ``rejoin_s`` is always ``replica.rejoin.ms``, in seconds."""
+    """One leader's experience with other nodes."""
 
-    def __init__(self) -> None:
+    def __init__(self, rejoin_s: Callable[[], float]) -> None:
+        """``rejoin_s`` gives ``replica.rejoin.ms``, in seconds."""
+        self._rejoin_s = rejoin_s
         self._started_s: dict[int, float] = {}
         self._rests_until_s: dict[int, float] = {}
         self._failures: dict[int, tuple[int, float]] = {}
@@ -27,19 +31,20 @@ class Rejoins:
         self._rests_until_s.clear()
         self._failures.clear()
 
-    def failed(self, node_id: int, now_s: float, rejoin_s: float) -> None:
+    def failed(self, node_id: int, now_s: float) -> None:
         """A node has lagged, or has refused bytes or a segment. Failures during its rest count as one."""
         if now_s < self._rests_until_s.get(node_id, now_s):
             return
         count, rested_s = self._failures.get(node_id, (0, now_s))
         count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
-        until_s = self._rests_until_s[node_id] = now_s + rejoin_s * 2**count
+        until_s = self._rests_until_s[node_id] = now_s + self._rejoin_s() * 2**count
         self._failures[node_id] = count + 1, until_s
 
     def resting(self, now_s: float) -> set[int]:
         """The nodes that have failed lately. They only become members if ``min.insync.replicas`` needs them."""
         return {node_id for node_id, until_s in self._rests_until_s.items() if now_s < until_s}
 
-    def unproven(self, now_s: float, rejoin_s: float) -> set[int]:
+    def unproven(self, now_s: float) -> set[int]:
         """The nodes that are resting or have just started. No segment is sealed early for their sake."""
-        return self.resting(now_s) | {each for each, since_s in self._started_s.items() if now_s < since_s + rejoin_s}
+        started = {node_id for node_id, since_s in self._started_s.items() if now_s < since_s + self._rejoin_s()}
+        return self.resting(now_s) | started

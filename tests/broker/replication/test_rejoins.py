@@ -4,12 +4,12 @@ from walrusmq.broker.replication.rejoins import FORGIVEN_S, Rejoins
 
 
 def rest_s(rejoins: Rejoins, now_s: int) -> int:
-    rejoins.failed(2, now_s, 10.0)
+    rejoins.failed(2, now_s)
     return next(seconds for seconds in range(1000) if not rejoins.resting(now_s + seconds))
 
 
 def test_the_rest_doubles_with_each_failure_up_to_a_limit_and_is_forgiven_in_time() -> None:
-    rejoins, now_s, rests = Rejoins(), 0, []
+    rejoins, now_s, rests = Rejoins(lambda: 10.0), 0, []
     for _ in range(7):
         rests.append(rest_s(rejoins, now_s))
         now_s += rests[-1]
@@ -18,12 +18,12 @@ def test_the_rest_doubles_with_each_failure_up_to_a_limit_and_is_forgiven_in_tim
 
 
 def test_the_failures_of_many_partitions_count_as_one() -> None:
-    rejoins = Rejoins()
+    rejoins = Rejoins(lambda: 10.0)
     assert {rest_s(rejoins, 0) for _ in range(5)} == {10}
 
 
 def test_a_node_that_has_started_may_be_chosen_but_causes_no_rollover_yet() -> None:
-    rejoins = Rejoins()
-    rejoins.failed(2, 0.0, 10.0)
+    rejoins = Rejoins(lambda: 10.0)
+    rejoins.failed(2, 0.0)
     rejoins.started(2, 1.0)
-    assert (rejoins.resting(2.0), rejoins.unproven(10.5, 10.0), rejoins.unproven(11.0, 10.0)) == (set(), {2}, set())
+    assert (rejoins.resting(2.0), rejoins.unproven(10.5), rejoins.unproven(11.0)) == (set(), {2}, set())
