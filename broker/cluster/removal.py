@@ -27,9 +27,8 @@ from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown, TransportError
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import ErrorCode, KafkaError, error_for
+from walrusmq.protocol.errors import ErrorCode, KafkaError, UnsupportedVersion
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest
-from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest, EmptyNodeResponse
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
 from walrusmq.runtime.tasks import Tasks
 
@@ -221,13 +220,21 @@ class Removal:
         )
 
     async def _check_live(self, node_id: int) -> None:
-        """Raise DecommissionInProgress while the node holds something."""
-        held = await self._slicer.run(held_by(self._image, node_id))
-        if not any(held):
-            return
-        if self._image.feature_level >= COPIES_LEVEL:
+        """Raise DecommissionInProgress while the node holds something, or UnsupportedVersion if it can't move."""
+        image = self._image
+        if image.feature_level < COPIES_LEVEL and any(image.partitions_on(node_id)):
+            raise UnsupportedVersion(
+                f"node {node_id} can't hand over its data below feature level {COPIES_LEVEL}: upgrade all nodes first, "
+                "and leave out feature.level.max"
+            )
+        held = await self._slicer.run(held_by(image, node_id))
+        if any(held):
             await self._marks.keep(node_id)
-        raise DecommissionInProgress(await self._request_decommission(node_id))
+            dead = ", ".join(str(each.id) for each in image.nodes.values() if not each.is_live)
+            hint = f" (it may have to wait for nodes that are down: {dead})" if dead else ""
+            raise DecommissionInProgress(
+                f"node {node_id} is handing over its data before it leaves. Left: {held}{hint}"
+            )
 
     async def _propose(self, node_id: int, incarnation: int, *, loses_records: bool) -> None:
         image = self._image
@@ -245,24 +252,6 @@ class Removal:
             if not image.is_live(node_id):
                 raise
             raise DecommissionInProgress(f"{error}: retrying") from error  # it has just got them
-
-    async def _request_decommission(self, node_id: int) -> str:
-        """Ask a node to hand over its data, and describe what is left.
-
-        Raises the KafkaError that says why it can't.
-        """
-        try:
-            left: EmptyNodeResponse = await self._send_request(node_id, EmptyNodeRequest(), CALL_TIMEOUT_MS)
-        except TransportError as error:
-            return f"node {node_id} holds the only copy of some segments, and can't be reached: {error}"
-        if left.error_code:
-            raise error_for(left.error_code, f"node {node_id} can't hand over its data: {left.error_message}")
-        problem = f" ({left.problem})" if left.problem else ""
-        return (
-            f"node {node_id} is handing over its data before it leaves. Left: "
-            f"{counted(left.partitions_led, 'partition')} that it leads, "
-            f"{counted(left.segments, 'sealed segment')} with {left.size_bytes / 1e6:.1f} MB{problem}"
-        )
 
     def on_change(self) -> None:
         """Drop removed nodes from the membership, one at a time. This node goes last, once another one leads."""

@@ -2,7 +2,7 @@
 
 - ``leases`` says whether they may append. At startup, ``found_segments`` deals with a restored folder.
 - ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` forwards waiting batches.
-  The ``monitor``, ``requested_rollovers``, ``rebalancing``, ``controlled_shutdown`` and ``decommission`` start them.
+  The ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown`` start them.
   ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
 - With several copies: ``shared_segments`` builds the parts. ``member_changes`` starts a rollover when other members are
   wanted, ``failover`` closes a segment that has lost its leader, and both record the seal through ``seals``.

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.partitions.decommission import Decommission
     from walrusmq.broker.partitions.sealed_copies import SealedCopies
     from walrusmq.broker.partitions.shared_segments import SharedSegments
     from walrusmq.segments.folder_use import Restored
@@ -58,7 +57,6 @@ class PartitionManager:
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
         self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
-        self._decommission: Decommission | None = None
         self._shared: SharedSegments | None = None
         self._follows_image = False
         self.led.sharing = self
@@ -70,7 +68,7 @@ class PartitionManager:
         self.led.is_starting = True
         self._store.node_id = self._parts.me.node_id
         self._store.start(is_restored=any(restored))
-        for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish, self._stop_decommission):
+        for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
             opened.push_async_callback(stop)
         opened.push_async_callback(self._stop_shared_segments)
 
@@ -168,25 +166,18 @@ class PartitionManager:
             await self._sealed.stop()
 
     def _peer_handlers(self) -> Mapping[type, PeerHandler]:
-        from walrusmq.broker.partitions.decommission import Decommission
         from walrusmq.broker.partitions.peer_requests import PeerRequests
         from walrusmq.broker.replication.copy_reads import CopyReads
-        from walrusmq.protocol.messages.internal.empty_node import EmptyNodeRequest
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
         parts = self._parts
-        decommission = Decommission(parts.me, parts.image, self.led, self.rollovers, parts.proposer, parts.slicer)
-        self._decommission = decommission
 
         def is_leaving() -> bool:
-            return decommission.is_wanted or parts.lifecycle.is_stopping
+            own = parts.image.nodes.get(parts.me.node_id)
+            return own is None or own.is_leaving or parts.lifecycle.is_stopping
 
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
         handlers |= self._shared_segments().peer_handlers()
         copy_reads = CopyReads(self._store, self._cluster.request)
-        return {**handlers, EmptyNodeRequest: decommission.answer, ReadCopyRequest: copy_reads.answer}
-
-    async def _stop_decommission(self) -> None:
-        if self._decommission is not None:
-            await self._decommission.stop()
+        return {**handlers, ReadCopyRequest: copy_reads.answer}

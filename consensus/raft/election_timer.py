@@ -32,7 +32,7 @@ class ElectionTimer:
     def take_turns(self, place: int, count: int, now_s: float) -> None:
         """Be the one at ``place``, from 0 on, of ``count`` voters."""
         turn_s = self._config.heartbeat_s / 2
-        self.due_s = now_s + place * turn_s
+        self.due_s = now_s + (place * turn_s if count > 2 else 0.0)  # each of two needs the other's pre-vote anyway
         self._round_s = count * turn_s
         self._turns_end_s = now_s + self._config.election_min_s
 

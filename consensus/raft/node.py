@@ -399,8 +399,10 @@ class RaftNode:
         is_new_enough = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
         if request.is_pre:
             is_granted = request.term > self.term and is_new_enough and not is_protected
-            if is_granted and self._timer.has_turns(now_s):
-                is_granted = self._gives_way(request, now_s)
+            if self._timer.has_turns(now_s):
+                is_granted = is_granted and self._gives_way(request, now_s)
+                if not is_granted:  # the other one knows of the crash too, so this one can win now
+                    self._timer.due_s = now_s
             self.send(self._vote_response(request, is_granted, request.term if is_granted else self.term))
             return
         if request.term > self.term:

@@ -1,4 +1,4 @@
-"""EmptyNode: ask a node that is leaving the cluster to hand over its partitions and segments."""
+"""EmptyNode: a controller of an earlier release asks a node to hand over its data. It is refused."""
 
 from __future__ import annotations
 
