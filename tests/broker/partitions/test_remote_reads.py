@@ -38,3 +38,20 @@ async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
     answers.set()
     await until(lambda: not reads._unfinished)
     assert len(asked) == 3 * remote_reads.MAX_READS_PER_PARTITION
+
+
+async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote_reads, "PATIENCE_S", 0.01)
+    asked: list[int] = []
+
+    async def ask(holder: int, *_: object) -> Mock:
+        asked.append(holder)
+        if holder != 4:
+            await asyncio.Event().wait()
+        return Mock(error_code=0, records=b"batch", next_offset=1)
+
+    reads = remote_reads.RemoteReads(ask, lambda node_id: node_id != 2)
+    partition, segment = Mock(), Mock(members=(2, 3, 4), end_offset=1)
+    for _ in range(2):
+        await until(lambda: reads.read(partition, segment, 0, 100, minimum_one=True))
+    assert asked == [3, 4, 4]

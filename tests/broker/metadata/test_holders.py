@@ -1,0 +1,64 @@
+"""Which nodes should hold a sealed segment."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from walrusmq.broker.metadata.holders import Shortage, shortage, wanted_holders
+from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
+from walrusmq.segments.log_config import Compaction, LogConfig
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+
+
+def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1, assigned=(1,), size=100):
+    """Node 1 has written the segment."""
+    image = ClusterImage()
+    for each in range(1, nodes + 1):
+        rack = racks[each - 1] if racks else None
+        image.nodes[each] = NodeImage(each, each, rack, {}, "", 3, each not in dead, each in leaving)
+    segment = SealedSegment(1, 1, 0, 0, 10, size, 5, 0, holders)
+    partition = PartitionImage(assigned, 0, [segment], OpenSegment(2, leader, 1, 10, (leader,)), (leader,), copies)
+    return image, partition, segment
+
+
+@pytest.mark.parametrize(
+    ("holders", "facts", "given_up", "wanted"),
+    [
+        pytest.param((5, 3, 4), {}, (), {3, 4, 5}, id="present holders stay"),
+        pytest.param((1,), {}, (), {1, 2, 3}, id="likely members are added"),
+        pytest.param((1,), {"nodes": 2, "copies": 0}, (), {1, 2}, id="auto follows the cluster"),
+        pytest.param((1,), {"racks": "aabbc"}, (), {1, 3, 5}, id="racks are kept apart"),
+        pytest.param((1, 2, 3), {"dead": [3]}, (), {1, 2, 3}, id="a dead holder is awaited"),
+        pytest.param((1, 2), {"dead": [3]}, (), {1, 2}, id="a dead member is awaited"),
+        pytest.param((1, 2, 3), {"dead": [3], "nodes": 4}, (3,), {1, 2, 4}, id="until it is given up"),
+        pytest.param((1, 2, 3), {"dead": [2, 3]}, (), {1, 4, 5}, id="or too few are live"),
+        pytest.param((1, 2, 3), {"dead": [3], "nodes": 3}, (3,), {1, 2, 3}, id="it stays without a replacement"),
+        pytest.param((1, 2, 3), {"leaving": [2], "nodes": 4}, (), {1, 3, 4}, id="a leaving one is replaced"),
+        pytest.param((1, 2, 3), {"leaving": [2], "nodes": 3}, (), {1, 3}, id="or the cluster shrinks"),
+        pytest.param((1, 2), {"leaving": [2], "nodes": 3, "dead": [3]}, (3,), {1, 2}, id="but not onto a dead node"),
+        pytest.param((2, 3), {"copies": 1, "dead": [2]}, (), {3}, id="a live one outlasts a dead one"),
+        pytest.param((2,), {"size": 0, "dead": [2]}, (2,), {2}, id="an empty segment needs no repair"),
+        pytest.param((2,), {"size": 0, "leaving": [2]}, (), {1}, id="but lets a node leave"),
+    ],
+)
+def test_the_wanted_holders(holders, facts, given_up, wanted):
+    image, partition, segment = world(holders, **facts)
+    assert set(wanted_holders(image, partition, segment, LogConfig(), given_up)) == wanted
+    settled = replace(segment, members=tuple(wanted))
+    assert set(wanted_holders(image, partition, settled, LogConfig(), given_up)) == wanted
+
+
+@pytest.mark.parametrize("config", [LogConfig(compaction=Compaction()), LogConfig(is_reserved=True)])
+def test_a_compacted_or_internal_partition_wants_its_leader_and_then_its_assigned_nodes(config):
+    assert wanted_holders(*world((1, 2, 3), leader=5, assigned=(4, 3, 2)), config) == [5, 4, 3]
+    assert wanted_holders(*world((1,), copies=1, leader=2), config) == [2]
+    assert wanted_holders(*world((1,), copies=1, leaving=[1]), config) == [1]
+
+
+def test_a_segment_lacks_copies_or_a_live_holder():
+    assert shortage(*world((1, 2, 3))) is None
+    assert shortage(*world((1, 2, 3), dead=[3])) is Shortage.COPIES
+    assert shortage(*world((2,), dead=[2])) is Shortage.LIVE_HOLDER
+    assert shortage(*world((2,), dead=[2], size=0)) is None

@@ -1,0 +1,131 @@
+"""A damaged copy of a sealed segment is mended from the others. Only what no node has is lost."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+from support.embedded_clusters import again, put, three_nodes
+from support.sealed_copies import (
+    SETTINGS,
+    VALUES,
+    consume,
+    content,
+    copied,
+    create,
+    flip,
+    holders,
+    log_of,
+    sealed,
+    write_segment,
+)
+from support.waiting import until
+
+from walrusmq.broker.metadata.commands import MarkLeaving
+
+SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
+
+
+def in_batch(node, number, at=100):
+    return sealed(node)[0].size_bytes // len(VALUES) * number + at
+
+
+DAMAGES = {
+    "a record": lambda node: flip(log_of(node), in_batch(node, 3)),
+    "a length": lambda node: flip(log_of(node), in_batch(node, 3, 9)),
+    "an offset": lambda node: flip(log_of(node), in_batch(node, 9, 7)),
+    "short": lambda node: os.truncate(log_of(node), in_batch(node, 5, 0)),
+    "missing": lambda node: log_of(node).unlink(),
+}
+
+
+async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(tmp_path):
+    async with three_nodes(tmp_path, **SCRUBBING) as nodes:
+        one, two, _ = nodes
+        await create(nodes)
+        await write_segment(nodes)
+        await copied(nodes, 3)
+        data = content(log_of(one))
+        for number, damage in enumerate(DAMAGES.values(), 1):
+            version = sealed(two)[0].version
+            damage(two)
+            await until(lambda version=version: sealed(two)[0].version == version + 2)
+            assert (content(log_of(two)), holders(two), two.metrics.damaged_copies) == (data, [{1, 2, 3}], number)
+        assert one.metrics.scrubbed_bytes >= len(data)
+        assert one.metrics.damaged_copies == 0
+        assert two.store.names_set_aside() == []
+
+
+@pytest.mark.parametrize("kind", ["a record", "a length", "short", "missing"])
+async def test_consumers_skip_nothing_if_the_leaders_copy_is_damaged(tmp_path, kind):
+    async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
+        one, two, _ = nodes
+        await create(nodes)
+        await write_segment(nodes)
+        await put(nodes, "t", b"open")
+        await copied(nodes, 3)
+        DAMAGES[kind](one)
+        assert await consume(one, 11) == [*VALUES, b"open"]
+        await until(lambda: holders(one)[0] == {1, 2, 3} and content(log_of(one)) == content(log_of(two)))
+
+
+async def test_copies_that_are_all_damaged_in_different_places_mend_each_other(tmp_path):
+    async with three_nodes(tmp_path, **SCRUBBING) as nodes:
+        await create(nodes)
+        await write_segment(nodes)
+        await copied(nodes, 3)
+        data = content(log_of(nodes[0]))
+        for number, node in enumerate(nodes):
+            flip(log_of(node), in_batch(node, 3 * number))
+        await until(lambda: holders(nodes[0]) == [{1, 2, 3}] and all(content(log_of(node)) == data for node in nodes))
+        assert await consume(nodes[0], 10) == VALUES
+
+
+async def test_the_last_holder_salvages_what_is_intact_and_that_is_copied(tmp_path, caplog):
+    async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
+        one = nodes[0]
+        await create(nodes, leader=2)
+        await write_segment(nodes)
+        flip(log_of(nodes[1]), in_batch(one, 3))
+        damaged = content(log_of(nodes[1]))
+        await copied(nodes, 3)
+        assert await consume(one, 9) == VALUES[:3] + VALUES[4:]
+        assert len({content(log_of(node)) for node in nodes}) == 1
+        await until(lambda: "no live node has a better copy" in caplog.text)
+        assert [content(tmp_path / "2" / name) for name in nodes[1].store.names_set_aside()] == [damaged]
+
+
+async def test_a_missing_last_copy_may_come_back_until_its_node_leaves(tmp_path, caplog):
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        one, two, _ = nodes
+        await create(nodes, leader=2)
+        await write_segment(nodes)
+        await put(nodes, "t", b"open")
+        await two.stop()
+        log_of(two).rename(tmp_path / "unmounted")
+        async with again(two, **SETTINGS):
+            assert await consume(one, 1) == [b"open"]
+            assert "t-0 has lost offsets 0 to 9" in caplog.text
+        (tmp_path / "unmounted").rename(log_of(two))
+        async with again(two, **SETTINGS):
+            assert await consume(one, 11) == [*VALUES, b"open"]
+        log_of(two).unlink()
+        async with again(two, **SETTINGS):
+            await one.proposer.propose(MarkLeaving(node_id=2, is_leaving=True))
+            await until(lambda: not sealed(one) and "lost offsets 0 to 9 for good" in caplog.text)
+
+
+async def test_a_damaged_copy_is_not_given_up_while_the_other_holder_is_down(tmp_path):
+    async with three_nodes(tmp_path, **SCRUBBING) as nodes:
+        one, two, _ = nodes
+        await create(nodes)
+        await write_segment(nodes)
+        await copied(nodes, 2)
+        await two.stop()
+        await until(lambda: not one.image.is_live(2))
+        flip(log_of(one), in_batch(one, 3))
+        await until(lambda: one.metrics.damaged_copies and not one.partitions.sealed.inventory._looks)
+        assert (holders(one), sealed(one)[0].generation) == ([{1, 2}], 0)
+        async with again(two, **SCRUBBING):
+            await until(lambda: content(log_of(one)) == content(log_of(two)))
+            assert await consume(one, 10) == VALUES
