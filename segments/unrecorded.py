@@ -28,11 +28,11 @@ MAX_UNRECORDED = 10_000
 """The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
 
 
-def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, int]]) -> None:
-    """In each folder, set aside the logs that have records, from this segment id on. Called on the file thread."""
-    for folder, first_id in firsts:
+def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
+    """In each folder, set aside the logs that have records, from this segment id and generation on. Called on the file thread."""
+    for folder, first in firsts:
         try:
-            for segment_id, generation in folder.logs(first_id) if folder.is_made else ():
+            for segment_id, generation in folder.logs(first) if folder.is_made else ():
                 folder.set_aside_unknown(segment_id, generation)
         except OSError as error:  # one partition's bad folder must not stop the node
             logger.error("%s (%s) can't be checked for unknown segments: %s", folder.path, folder.topic, error)

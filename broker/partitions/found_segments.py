@@ -96,8 +96,8 @@ class StartupRepair:
         for topic, index, partition in self._image.partitions():
             opened = partition.open
             if store.has_files(topic.id, index) and (opened.is_shared or opened.leader != me):
-                first_id = opened.id + 1 if me in opened.members else opened.id
-                firsts.append((store.own_folder(topic.name, topic.id, index), first_id))
+                first = opened.id, int(me in opened.members)  # a member keeps the open segment's first generation
+                firsts.append((store.own_folder(topic.name, topic.id, index), first))
         await store.background.run(partial(set_aside_later_logs, firsts))
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:

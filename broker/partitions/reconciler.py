@@ -209,7 +209,8 @@ class Reconciler:
             unasked = [each for each in wanted if each not in answers and image.is_live(each)]
             if not unasked:
                 break
-            answers |= await self._changes.ask(current, unasked)
+            is_last = sum(map(image.is_live, wanted)) == 1  # then the other copies go, and can't mend this one
+            answers |= await self._changes.ask(current, unasked, must_verify=is_last)
             if find_sealed(image, name_of(current)) != current:
                 raise StaleMove("the segment has changed")
             refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.broker.replication.transfers import SegmentName, Transfers, find_sealed
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.throttle import Throttle
 from walrusmq.segments.copied_files import LogCopy
 
 if TYPE_CHECKING:
@@ -25,8 +25,7 @@ PAUSE_BYTES = 1 << 30
 """Before each pass, it pauses as long as it would take to read this much. So a small store isn't read all the time."""
 MIN_READ_BYTES = 1 << 16
 """What a read counts as, at least."""
-MAX_SLEEP_S = 1.0
-"""How soon a change of the pace takes effect."""
+MIN_PAUSE_S = 0.1
 
 
 class Scrubber:
@@ -36,18 +35,19 @@ class Scrubber:
         self._parts = parts
         self._store = store
         self._transfers = transfers
+        self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
         self._tasks = Tasks(logger)
 
     def start(self) -> None:
         """Begin with a pause."""
-        self._tasks.every(lambda: 0.0, self._scrub_all, "scrubbing")
+        self._tasks.every(lambda: MIN_PAUSE_S, self._scrub_all, "scrubbing")
 
     async def stop(self) -> None:
         """Abandon the pass."""
         await self._tasks.end()
 
     async def _scrub_all(self) -> None:
-        await self._pause(PAUSE_BYTES)
+        await self._throttle.spend(PAUSE_BYTES)
         async for name in self._parts.slicer.each(self._held()):
             try:
                 if name is not None:
@@ -77,16 +77,9 @@ class Scrubber:
             self._parts.metrics.scrubbed_bytes += copy.position - begin
             if damage is not None and find_sealed(image, name) == held:
                 self._store.shared.report_damage(folder, held.segment, damage)
-            await self._pause(max(copy.position - begin, MIN_READ_BYTES))
+            await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))
             if damage is not None:
                 return
-
-    async def _pause(self, size_bytes: float) -> None:
-        while size_bytes >= 1:
-            pace = self._parts.settings.scrub_bytes_per_second
-            sleep_s = min(size_bytes / pace, MAX_SLEEP_S) if pace else MAX_SLEEP_S
-            await asyncio.sleep(sleep_s)
-            size_bytes -= sleep_s * pace
 
 
 def _turned(items: list[T], turn: int) -> list[T]:

@@ -28,6 +28,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
 from walrusmq.runtime.background import Background
+from walrusmq.runtime.throttle import Throttle
 from walrusmq.segments.copied_files import PART_BYTES, LogCopy
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
@@ -106,7 +107,7 @@ class Transfers:
         self._kept: dict[SegmentName, dict[int, _Kept]] = {}
         """By segment and generation."""
         self._running: set[asyncio.Task[None]] = set()
-        self._next_part_s = 0.0
+        self._throttle = Throttle(lambda: parts.settings.segment_copy_bytes_per_second)
         self.in_progress: dict[LogName, Transfer] = {}
         self.is_serving = False
         """Whether other nodes' requests are taken: not until the start has put the files in order."""
@@ -373,7 +374,7 @@ class Transfers:
             data = await self._copy_reads.read(source, log, LOG, copy.wanted_position, end)
             if not data:
                 return "its copy is missing or short"
-            await self._keep_pace(len(data))
+            await self._throttle.spend(len(data))
             if (damage := await self.run(name_of(held), partial(copy.add, data))) is not None:
                 return damage
         return None
@@ -383,9 +384,3 @@ class Transfers:
             return await self._copy_reads.written_ms(source, log)
         except TransportError as error:
             raise ReplicaNotAvailable(f"node {source}: {error}") from error
-
-    async def _keep_pace(self, size_bytes: int) -> None:
-        now_s = asyncio.get_running_loop().time()
-        begin_s = max(now_s, self._next_part_s)
-        self._next_part_s = begin_s + size_bytes / self._parts.settings.segment_copy_bytes_per_second
-        await asyncio.sleep(begin_s - now_s)

@@ -123,12 +123,12 @@ class PartitionFolder:
         evidence = f"{self.path}/{TOPIC_NAME_FILE}" if segment_id == 1 else self.file(segment_id, PRODUCERS)
         return self._files.exists(evidence)
 
-    def logs(self, first_id: int = 0) -> list[tuple[int, int]]:
-        """Segment id and generation of each log that isn't empty, from this id on. Raises OSError."""
+    def logs(self, first: tuple[int, int] = (0, 0)) -> list[tuple[int, int]]:
+        """Segment id and generation of each log that isn't empty, from ``first`` on. Raises OSError."""
         found = []
         for name in self._files.listdir(self.path):
             parsed = _parse_file_name(name)
-            is_log = parsed is not None and parsed[2] == LOG and parsed[0] >= first_id
+            is_log = parsed is not None and parsed[2] == LOG and parsed[:2] >= first
             if parsed is not None and is_log and self._files.size_of(f"{self.path}/{name}"):
                 found.append(parsed[:2])
         return found

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
-from support.embedded_clusters import again, put, three_nodes
+from support.embedded import Wire
+from support.embedded_clusters import again, leading, put, roll, three_nodes
+from support.group_members import commit, committed, loaded, make_coordinator
 from support.sealed_copies import (
     SETTINGS,
     VALUES,
@@ -22,6 +25,7 @@ from support.sealed_copies import (
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MarkLeaving
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 
 SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
 
@@ -93,6 +97,37 @@ async def test_the_last_holder_salvages_what_is_intact_and_that_is_copied(tmp_pa
         assert len({content(log_of(node)) for node in nodes}) == 1
         await until(lambda: "no live node has a better copy" in caplog.text)
         assert [content(tmp_path / "2" / name) for name in nodes[1].store.names_set_aside()] == [damaged]
+
+
+async def test_a_copy_is_verified_before_it_becomes_the_only_one(tmp_path):
+    async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
+        await create(nodes)
+        await write_segment(nodes)
+        await copied(nodes, 3)
+        data = content(log_of(nodes[0]))
+        flip(log_of(nodes[0]), in_batch(nodes[0], 3))
+        await copied(nodes, 1)
+        (holder,) = sealed(nodes[0])[0].members
+        assert content(log_of(nodes[holder - 1])) == data
+
+
+async def test_a_group_loads_although_its_coordinators_copy_is_damaged(tmp_path):
+    async with three_nodes(tmp_path, offsets_topic_num_partitions=1, scrub_bytes_per_second=0, **SETTINGS) as nodes:
+        async with await Wire.to(nodes[0]) as wire:
+            await make_coordinator(wire)
+        await create(nodes)
+        first = leading(nodes, OFFSETS_TOPIC)
+        second = nodes[first.node_id % 3]
+        async with await Wire.to(first) as wire:
+            assert await commit(wire, "g", 7) == 0
+        await roll(nodes, OFFSETS_TOPIC, first.node_id)
+        topic = second.image.topics_by_name[OFFSETS_TOPIC]
+        segment = topic.partitions[0].sealed[-1]
+        flip(Path(second.store.folder_of(topic.name, topic.id, 0).log_of(segment)), segment.size_bytes - 5)
+        await roll(nodes, OFFSETS_TOPIC, second.node_id)
+        await loaded(second)
+        async with await Wire.to(second) as wire:
+            assert await committed(wire, "g") == (7, "")
 
 
 async def test_a_missing_last_copy_may_come_back_until_its_node_leaves(tmp_path, caplog):

@@ -1,0 +1,38 @@
+"""Holds background work to a number of bytes per second."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+SLACK_S = 0.005
+"""The work may be this far ahead, because shorter sleeps take longer than they should."""
+MAX_SLEEP_S = 0.5
+"""How soon a change of the rate takes effect."""
+
+
+class Throttle:
+    """Shared by any number of tasks, which take turns."""
+
+    def __init__(self, bytes_per_second: Callable[[], int]) -> None:
+        """At a rate of 0, everything waits."""
+        self._bytes_per_second = bytes_per_second
+        self._turn = asyncio.Lock()
+        self._owed_bytes = 0.0
+        self._counted_s = 0.0
+
+    async def spend(self, size_bytes: int) -> None:
+        """Wait until this many more bytes fit the rate."""
+        async with self._turn:
+            self._count()
+            self._owed_bytes += size_bytes
+            while self._owed_bytes > (rate := self._count()) * SLACK_S:
+                await asyncio.sleep(min(self._owed_bytes / rate, MAX_SLEEP_S) if rate else MAX_SLEEP_S)
+                self._count()
+
+    def _count(self) -> int:
+        """Count the time that has passed. Returns the rate."""
+        now_s, rate = asyncio.get_running_loop().time(), self._bytes_per_second()
+        self._owed_bytes = max(0.0, self._owed_bytes - (now_s - self._counted_s) * rate)
+        self._counted_s = now_s
+        return rate
