@@ -29,7 +29,7 @@ MAX_UNRECORDED = 10_000
 
 
 def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
-    """In each folder, set aside the logs that have records, from this segment id and generation on. Called on the file thread."""
+    """In each folder, set aside the logs with records, from this id and generation on. Called on a thread."""
     for folder, first in firsts:
         try:
             for segment_id, generation in folder.logs(first) if folder.is_made else ():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 
 from walrusmq.broker.groups.offsets import OffsetRecord, UnknownRecord, decode_record, encode_record, partition_for
 from walrusmq.broker.metadata.commands import CreateTopic
@@ -19,6 +19,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
+    CorruptMessage,
     ErrorCode,
     KafkaError,
     KafkaStorageError,
@@ -27,7 +28,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from walrusmq.protocol.records.batch import decode_batches, encode_batch
+from walrusmq.protocol.records.batch import RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
@@ -201,7 +202,7 @@ class OffsetsLog:
             if data is None:
                 await _changed(partition)
                 continue
-            async for batch in self._slicer.each(decode_batches(data)):
+            async for batch in self._slicer.each(_batches(partition, offset, data)):
                 async for record in self._slicer.each(batch.records):
                     try:
                         yield decode_record(record)
@@ -223,6 +224,16 @@ class OffsetsLog:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
         finally:
             handle.unpin()
+
+
+def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordBatch]:
+    """Raises CorruptMessage. In a cluster, another copy may have mended the damage by the next try."""
+    try:
+        yield from decode_batches(data)
+    except CorruptMessage:
+        if partition.shared.mender is not None and not partition.is_gone:
+            partition.mark_suspect(offset)
+        raise
 
 
 async def _changed(partition: Partition) -> None:

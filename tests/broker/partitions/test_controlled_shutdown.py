@@ -21,7 +21,7 @@ async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
     monkeypatch.setattr(controlled_shutdown, "ROLLOVERS_S", 10.0)
     monkeypatch.setattr(controlled_shutdown, "REDIRECT_S", 2.0)
 
-    async with three_nodes(tmp_path, offsets_topic_num_partitions=1) as nodes:
+    async with three_nodes(tmp_path, offsets_topic_num_partitions=1, offsets_topic_replication_factor=1) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await make_coordinator(wire)
             await create_topic(wire, "t")
