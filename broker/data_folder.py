@@ -115,7 +115,7 @@ class DataFolder:
         try:
             self._make()
             self._refuse_foreign()
-            self._had_lock = (self.path / LOCK_NAME).exists()
+            self._had_lock = self._files.exists(str(self.path / LOCK_NAME))
             self._lock()
             identity = stored = self._read_identity()
             if stored is None and may_found:

@@ -10,8 +10,8 @@ import sys
 import time
 import warnings
 
-from simulation.seeds import Outcome, run_in_processes, run_seed
-from simulation.segment_world import SegmentWorld
+from simulation.brokers.world import BrokerWorld
+from simulation.seeds import HASH_SEED, Outcome, run_in_processes, run_seed
 from simulation.statistics import US_PER_HOUR, Statistics
 from simulation.world import World
 
@@ -22,15 +22,18 @@ def main() -> int:
     """Run the command. Return 1 if any seed fails."""
     parser = argparse.ArgumentParser(prog="simulation", description="Whole clusters in virtual time, drawn from seeds.")
     parser.add_argument("--seed", type=int, help="run this one alone")
-    parser.add_argument("--segments", action="store_true", help="with partitions whose segments travel")
-    parser.add_argument("--minutes", type=int, help="how long the faults last (default: 5 to 11 seconds)")
+    parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their copies")
+    parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first of them (default: %(default)s)")
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core")
     arguments = parser.parse_args()
-    world = SegmentWorld if arguments.segments else World
-    logging.disable()  # the broker would log a lot about the injected faults
+    world = BrokerWorld if arguments.brokers else World
+    if not arguments.brokers:
+        logging.disable()  # the broker would log a lot about the injected faults
+    elif not HASH_SEED.items() <= os.environ.items():
+        os.execve(sys.executable, sys.orig_argv, os.environ | HASH_SEED)
     warnings.simplefilter("ignore", RuntimeWarning)  # a crashed node leaves coroutines that never ran
     if arguments.seed is not None:
         return run_one(arguments.seed, world, arguments.minutes, with_trace=arguments.trace)

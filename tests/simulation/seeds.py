@@ -14,6 +14,8 @@ from simulation.world import Build, World
 
 BATCH_SEEDS = 25
 """Seeds that a process runs before it reports."""
+HASH_SEED = {"PYTHONHASHSEED": "0"}
+"""Whole nodes keep sets of names and ids, whose order depends on this variable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +77,7 @@ def run_seeds(seeds: Iterable[int], world: type[World] = World, minutes: int | N
 
 def run_in_processes(seeds: range, processes: int, world: type[World], minutes: int | None) -> Iterator[Outcome]:
     """Run many seeds, and yield each batch's outcome in seed order. Closing the generator stops the run."""
-    size = BATCH_SEEDS if minutes is None else 1
+    size = BATCH_SEEDS if minutes is None and world is World else 1
     batches = [seeds[start : start + size] for start in range(0, len(seeds), size)]
     pool = ProcessPoolExecutor(processes)
     try:

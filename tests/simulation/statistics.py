@@ -35,7 +35,6 @@ class Statistics:
     rollovers: int = 0
     moves: int = 0
     """Rollovers after which another node leads."""
-    handed_over: int = 0
     records_read: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     """How often each kind of fault has been injected."""

@@ -1,0 +1,109 @@
+"""The person who runs the cluster: creates topics, drains nodes, adds and removes them."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from simulation.brokers.machine import Machine
+from simulation.brokers.plan import TOPICS
+from simulation.brokers.wire import Client
+from simulation.events import US_PER_S
+
+from walrusmq.broker.metadata.commands import ResourceType
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import incremental_alter_configs as alter
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
+
+if TYPE_CHECKING:
+    from simulation.brokers.world import BrokerWorld
+
+RETRY_S = 0.5
+MIN_NODES = 3
+
+
+class Operator:
+    """Each job is tried until it is done."""
+
+    def __init__(self, world: BrokerWorld) -> None:
+        self._world = world
+        self.jobs: list[asyncio.Task[None]] = []
+        self._removal: asyncio.Task[None] | None = None
+
+    @property
+    def is_quorum_whole(self) -> bool:
+        """Whether the cluster can lose a voter for good: no node is joining, leaving, or waiting to be replaced."""
+        world = self._world
+        if self._removal is not None and not self._removal.done():
+            return False
+        if not all(machine.is_serving for machine in world.in_service):
+            return False
+        node_ids = {machine.node_id for machine in world.in_service}
+        for machine in world.in_service:
+            core = machine.node.log.core
+            is_settled = core.configuration_index <= core.commit and len(core.configuration.voters) >= MIN_NODES
+            if not is_settled or {member.node_id for member in core.configuration.members} != node_ids:
+                return False
+        return node_ids == world.checks.image.nodes.keys()
+
+    def _client(self) -> Client:
+        return Client(self._world, f"operator {len(self.jobs)}")
+
+    def create_topics(self) -> None:
+        self.jobs.append(self._world.spawn(self._create_topics(self._client())))
+
+    async def _create_topics(self, client: Client) -> None:
+        plan = self._world.plan
+        for name in plan.topics:
+            partitions, configs = TOPICS[name]
+            configs = {**configs, "walrus.segment.entries": str(plan.segment_entries)}
+            topic = CreatableTopic(
+                name=name,
+                num_partitions=partitions,
+                replication_factor=-1,
+                configs=[CreatableTopicConfig(name=key, value=value) for key, value in configs.items()],
+            )
+            (result,) = (await client.ask_any(CreateTopicsRequest(topics=[topic]), 7, 5)).topics
+            assert not result.error_code, result
+
+    def drain(self, machine: Machine, duration_us: int) -> None:
+        self.jobs.append(self._world.spawn(self._drain(self._client(), machine.node_id, duration_us)))
+
+    async def _drain(self, client: Client, node_id: int, duration_us: int) -> None:
+        for value in ("true", "false"):
+            client.note(f"sets node.draining of node {node_id} to {value}")
+            config = alter.AlterableConfig(name="node.draining", config_operation=0, value=value)
+            resource = alter.AlterConfigsResource(
+                resource_type=ResourceType.BROKER, resource_name=str(node_id), configs=[config]
+            )
+            request = alter.IncrementalAlterConfigsRequest(resources=[resource], validate_only=False)
+            while node_id in self._world.checks.image.nodes:
+                if not (await client.ask_any(request, 1, 2)).responses[0].error_code:
+                    break
+                await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(duration_us / US_PER_S if value == "true" else 0)
+
+    def replace(self, machine: Machine) -> None:
+        """Remove a node, live or dead. Another machine joins if too few would be left."""
+        self._removal = self._world.spawn(self._remove(self._client(), machine))
+        self.jobs.append(self._removal)
+
+    async def _remove(self, client: Client, machine: Machine) -> None:
+        world, node_id = self._world, machine.node_id
+        if len([each for each in world.in_service if each is not machine]) < MIN_NODES:
+            added = world.add_machine()
+            world.events.after(0, added.start)
+            while not added.is_serving:  # noqa: ASYNC110 (in virtual time)
+                await asyncio.sleep(RETRY_S / 5)
+        machine.is_leaving = True
+        while True:
+            client.note(f"removes node {node_id}")
+            response = await client.ask_any(UnregisterBrokerRequest(broker_id=node_id), 0, 20)
+            client.note(f"removing node {node_id}: error {response.error_code}: {response.error_message}")
+            is_gone = node_id not in world.checks.image.nodes
+            if is_gone and response.error_code in (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED):
+                break
+            await asyncio.sleep(RETRY_S)
+        machine.is_retired = True
+        world.events.after(0, machine.kill)

@@ -1,0 +1,342 @@
+"""The promises about records and copies. They are judged by what clients get, what disks hold, and the image.
+
+Nothing here looks inside a node's parts, so those can be rebuilt without touching the checks.
+"""
+
+from __future__ import annotations
+
+import re
+import traceback
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from simulation.brokers.disk import METADATA, TOPICS
+from simulation.brokers.plan import COMPACTED
+from simulation.brokers.records import Promised, Records, Sent, Where
+from simulation.violations import Violation
+
+from walrusmq.broker.metadata.commands import RegisterNode
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.segments.log.partition_folder import folder_name
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+
+if TYPE_CHECKING:
+    from simulation.brokers.machine import Machine
+    from simulation.brokers.world import BrokerWorld
+
+    from walrusmq.broker.node import Node
+
+KEEPS_OFFSET = "a promised record keeps its offset"
+READ_ONCE = "each record is stored once and in order"
+ENOUGH_COPIES = "no record is promised with too few copies"
+HOLDERS = "a holder has the whole segment, synced"
+WATERMARK = "the high watermark never goes back"
+NOT_WRITTEN = "a record that was refused as not written never appears"
+COMMITS = "a committed offset never goes back"
+ONE_LEADER = "only the leader of the open segment appends"
+LEASE = "a node that was declared dead accepts no records"
+EPOCHS = "a leader epoch belongs to one leader"
+SEALED_COUNTS = "the offsets of a sealed segment never change"
+NO_SURPRISE = "nothing fails unexpectedly"
+
+OPEN_LOG = re.compile(rf"{TOPICS}/([0-9a-f]{{32}})-(\d+)/(\d+)\.log")
+
+
+def log_path(topic: TopicImage, index: int, segment: SealedSegment | OpenSegment) -> str:
+    generation = getattr(segment, "generation", 0)
+    return f"{TOPICS}/{folder_name(topic.id, index)}/{segment.id:010d}{f'-{generation}' if generation else ''}.log"
+
+
+class Known(NamedTuple):
+    """What clients knew of a partition when a request was sent."""
+
+    end: int
+    forfeits: int
+    leadership: tuple[int, int]
+
+
+class Checks:
+    """The broker catches many exceptions, so the first violation is stored, and the world raises it."""
+
+    def __init__(self, world: BrokerWorld) -> None:
+        self.found: Violation | None = None
+        self.records = Records(world.plan.min_insync)
+        self.image = ClusterImage()
+        """That of the node which has applied the most commands."""
+        self.damaged: dict[int, set[str]] = {}
+        """The logs that a fault has destroyed, by machine. It may still be named as their holder."""
+        self._world = world
+        self._index = 0
+        self._chains: dict[Where, tuple[dict[int, SealedSegment], OpenSegment]] = {}
+        self._contents: dict[str, bytes] = {}
+        """What each sealed log must hold, by its path."""
+        self._unregistered: set[int] = set()
+        """The machines that have lost files since their node last registered."""
+        self._unsyncable: set[tuple[int, str]] = set()
+        self._leaders: dict[tuple[Where, int], int] = {}
+        self._machines: dict[int, Machine] = {}
+        """By node id."""
+
+    def fail(self, check: str, text: str) -> None:
+        if self.found is None:
+            self.found = Violation(check, text)
+            self._world.trace.note("check", str(self.found))
+
+    def unexpected(self, machine: Machine, message: str, error: BaseException | None) -> None:
+        """A node has logged a traceback, or its event loop would have."""
+        details = "".join(traceback.format_exception(error, limit=-6)) if error else ""
+        self.fail(NO_SURPRISE, f"{machine}: {message}\n{details}")
+
+    def start_failed(self, machine: Machine, error: Exception) -> None:
+        machine.note(f"can't start: {error}")
+
+    def partition(self, where: Where) -> PartitionImage:
+        return self.image.topics_by_name[where[0]].partitions[where[1]]
+
+    # What clients are told
+
+    def known(self, where: Where) -> Known:
+        return Known(self._promised(where).end, self.records.forfeits, self._leadership(where))
+
+    def _leadership(self, where: Where) -> tuple[int, int]:
+        partition = self.partition(where)
+        return -1 if self.image.is_fenced(partition) else partition.open.leader, partition.open.leader_epoch
+
+    def _promised(self, where: Where) -> Promised:
+        return self.records.promised.setdefault(where, Promised())
+
+    def promise(self, record: Sent, offset: int, how: str) -> None:
+        """A record was acknowledged, read or sealed at this offset."""
+        if record.is_forfeit or record.offset == offset:
+            return
+        promised, what = self._promised(record.where), f"{record} is {how} at {record.where} offset {offset}"
+        other = promised.by_offset.get(offset)
+        if other is not None and not other.is_forfeit:
+            self.fail(KEEPS_OFFSET, f"{what}, where {other} was promised")
+        if record.offset is not None:
+            self.fail(READ_ONCE, f"{what}, and was promised at {record.offset}")
+        if record.refusal:
+            self.fail(NOT_WRITTEN, f"{what} after error {record.refusal}")
+        self.check_copies(record, what)
+        record.offset, promised.by_offset[offset] = offset, record
+        if how != "sealed":
+            promised.end = max(promised.end, offset + 1)
+
+    def check_copies(self, record: Sent, what: str) -> None:
+        copies = record.synced if self._world.plan.fsync == "batch" else record.written
+        if len(copies) < self._world.plan.min_insync:
+            self.fail(ENOUGH_COPIES, f"{what}, written on hosts {record.written} and synced on {record.synced}")
+
+    def refused(self, record: Sent, error_code: int) -> None:
+        """The only attempt to send a record got an error that means "not written"."""
+        record.refusal = error_code
+        if record.offset is not None:
+            self.fail(NOT_WRITTEN, f"{record} got error {error_code}, but is at offset {record.offset}")
+
+    def read(self, where: Where, start: int, data: bytes, how: str = "read", end: int | None = None) -> int:
+        """Check batches from the offset ``start`` on, and return where they end. They must reach ``end``."""
+        found = {}
+        position = start
+        for batch in decode_batches(data):
+            position = max(position, batch.header.last_offset + 1)
+            for each in batch.records:
+                found[each.offset] = record = next(self.records.found_in(each.value))
+                self.promise(record, each.offset, how)
+        end = position if end is None else end
+        for offset, record in self._promised(where).by_offset.items():
+            if start <= offset < end and offset not in found and not (record.is_forfeit or self._is_replaced(record)):
+                self.fail(KEEPS_OFFSET, f"{record} is missing where {where} offset {offset} is {how}")
+        return position
+
+    def _is_replaced(self, record: Sent) -> bool:
+        """Whether compaction may have removed it: another record with its key is, or may be, later in the log."""
+        if record.where[0] != COMPACTED:
+            return False
+        rivals = (each for each in self.records.all if each.key == record.key and each.written)
+        return any(each.offset is None or each.offset > record.offset for each in rivals)
+
+    def watermark(self, where: Where, node_id: int, end: int, known: Known, *, checks_lease: bool) -> None:
+        """A node has named the partition's end. A deposed leader may answer a fetch with an old one."""
+        if self.check_reaches(where, node_id, end, known, checks_lease=checks_lease):
+            promised = self._promised(where)
+            promised.end = promised.end if promised.is_shaky else max(promised.end, end)
+
+    def check_reaches(self, where: Where, node_id: int, end: int, known: Known, *, checks_lease: bool) -> bool:
+        """A node says that the partition ends here at the latest. Returns whether it is surely the leader."""
+        if known.forfeits != self.records.forfeits:
+            return False
+        leads = known.leadership == self._leadership(where) and known.leadership[0] == node_id
+        is_bound = leads or (checks_lease and not self._world.faults.may_be_misjudged(self._machines[node_id]))
+        if end < known.end and is_bound:
+            self.fail(WATERMARK, f"node {node_id} says that {where} ends at {end}, after {known.end}")
+        return leads
+
+    def committed_offset(self, node_id: int, found: int, acknowledged: list[Sent]) -> None:
+        """A coordinator has named a group's offset. Each commit's offset is its number."""
+        last = next((each for each in reversed(acknowledged) if not each.is_forfeit), None)
+        if last and found < last.number and not self._world.faults.may_be_misjudged(self._machines[node_id]):
+            self.fail(COMMITS, f"node {node_id} names offset {found}, after {last.number} was committed")
+
+    def check_end(self, ends: dict[Where, int]) -> None:
+        """All partitions have been read to these ends."""
+        for where, promised in self.records.promised.items():
+            last: dict[str, Sent] = {}
+            for offset, record in sorted(promised.by_offset.items()):
+                if not record.is_forfeit:
+                    if offset >= ends[where]:
+                        self.fail(KEEPS_OFFSET, f"{where} ends at {ends[where]}, before {record} at {offset}")
+                    if last.setdefault(record.producer, record).number > record.number:
+                        self.fail(READ_ONCE, f"{record} is at {where} offset {offset}, after {last[record.producer]}")
+                    last[record.producer] = record
+
+    # What disks do
+
+    def written(self, machine: Machine, path: str, data: bytes) -> None:
+        if path.startswith(METADATA):
+            return
+        for record in self.records.found_in(data):
+            if not record.written and (named := OPEN_LOG.fullmatch(path)) and len(data) >= HEADER_BYTES:
+                self._appended(machine, record, named, parse_header(data).partition_leader_epoch)
+            if machine.number not in record.written or machine.number in record.lost:
+                record.at_risk.add(machine.number)
+            record.written.add(machine.number)
+            record.lost.discard(machine.number)
+            if (machine.number, path) in self._unsyncable:
+                self.records.lose(machine, [record])
+
+    def _appended(self, machine: Machine, record: Sent, named: re.Match[str], epoch: int) -> None:
+        """A record reaches its first disk."""
+        topic, index, segment_id = self.image.topics[bytes.fromhex(named[1])], int(named[2]), int(named[3])
+        node_id, opened = machine.node.node_id, topic.partitions[index].open
+        what = f"appends {record} to {topic.name}/{index}:{segment_id} in epoch {epoch}"
+        machine.note(what)
+        if not self._world.faults.may_be_misjudged(machine):
+            if not self.image.is_live(node_id):
+                self.fail(LEASE, f"node {node_id} {what}")
+            if (opened.id, opened.leader) != (segment_id, node_id):
+                self.fail(ONE_LEADER, f"node {node_id} {what}, but the image has {opened}")
+        if (leader := self._leaders.setdefault(((topic.name, index), epoch), node_id)) != node_id:
+            self.fail(EPOCHS, f"node {node_id} {what}, as node {leader} did")
+
+    def synced(self, machine: Machine, path: str, data: bytearray) -> None:
+        if not path.startswith(METADATA):
+            for record in self.records.found_in(data):
+                record.synced.add(machine.number)
+                record.at_risk.discard(machine.number)
+
+    def sync_failed(self, machine: Machine, path: str) -> None:
+        machine.note(f"fails to sync {path}")
+        if not path.startswith(METADATA) and self._world.plan.fsync != "batch":
+            self._unsyncable.add((machine.number, path))
+            self.records.lose(machine, [each for each in self.records.all if machine.number in each.at_risk])
+
+    def lost_power(self, machine: Machine) -> None:
+        """That counts as a loss only if unsynced records are acknowledged."""
+        for path, file in machine.disk.files(TOPICS):
+            for record in self.records.found_in(file.stable):
+                record.synced.add(machine.number)
+        if self._world.plan.fsync != "batch":
+            logs = (file.cached for path, file in machine.disk.files(TOPICS) if path.endswith(".log"))
+            kept = {record.number for content in logs for record in self.records.found_in(content)}
+            gone = [each for each in self.records.all if machine.number in each.at_risk or each.number not in kept]
+            self.records.lose(machine, gone)
+
+    def destroyed(self, machine: Machine, paths: list[str], *, is_wiped: bool) -> None:
+        """A fault is about to destroy these files."""
+        self.damaged.setdefault(machine.number, set()).update(paths)
+        if is_wiped:
+            self._unregistered.add(machine.number)
+        contents = b"".join(machine.disk.content(path) for path in paths)
+        self.records.lose(machine, self.records.all if is_wiped else list(self.records.found_in(contents)))
+
+    def removed(self, machine: Machine, path: str) -> None:
+        """A node has removed, renamed or cut something."""
+        if path.startswith(TOPICS) and (path.endswith(".log") or "." not in path):
+            self.check_holder(machine, path)
+
+    def check_holder(self, machine: Machine, below: str = "") -> None:
+        """The machine has each segment for which the image names its node."""
+        for topic, index, partition in self.image.partitions():
+            for segment in partition.sealed:
+                if machine.node_id in segment.members and (path := log_path(topic, index, segment)).startswith(below):
+                    self._check_copy(machine, path, segment)
+
+    def has_copy(self, machine: Machine, path: str, segment: SealedSegment) -> bool:
+        content = (machine.disk.content(path) or b"")[: segment.size_bytes]
+        return len(content) == segment.size_bytes and content == self._contents.get(path, content)
+
+    def _check_copy(self, machine: Machine, path: str, segment: SealedSegment) -> None:
+        is_excused = path in self.damaged.get(machine.number, ()) or machine.number in self._unregistered
+        if not is_excused and not machine.is_retired and not self.has_copy(machine, path, segment):
+            size = len(machine.disk.content(path) or b"")
+            self.fail(HOLDERS, f"{machine} has {size} bytes of {path}, or other bytes, for {segment}")
+
+    # What the cluster decides
+
+    def watch(self, machine: Machine, node: Node) -> None:
+        node.image.subscribe(partial(self._applied, machine, node))
+
+    def _applied(self, machine: Machine, node: Node, index: int, command: Any, _: object) -> None:
+        if machine.node is not node:
+            return
+        machine.node_id = node.node_id
+        self._machines[node.node_id] = machine
+        if index <= self._index and node.image is not self.image:
+            return
+        self._index, self.image = index, node.image
+        self._world.command_applied(index, command)
+        if isinstance(command, RegisterNode):
+            registered = self._machines[command.node_id] = self._world.machine_at(command.listeners[0].host)
+            registered.node_id = command.node_id
+            self._unregistered.discard(registered.number)
+        for topic, place, partition in self.image.partitions():
+            sealed, opened = self._chains.get((topic.name, place), ({}, partition.open))
+            for segment in partition.sealed:
+                if (before := sealed.get(segment.id)) != segment:
+                    self._check_sealed(topic, place, before, segment)
+            if partition.open != opened:
+                self._rolled_over((topic.name, place), opened, partition.open)
+            self._chains[topic.name, place] = {segment.id: segment for segment in partition.sealed}, partition.open
+
+    def _rolled_over(self, where: Where, old: OpenSegment, new: OpenSegment) -> None:
+        self._promised(where).is_shaky = False
+        self._world.statistics.rollovers += 1
+        self._world.statistics.moves += old.leader != new.leader
+        if (end := self._promised(where).end) > new.first_offset:
+            self.fail(KEEPS_OFFSET, f"{where} is sealed at {new.first_offset}, but {end} records were promised")
+
+    def _check_sealed(self, topic: TopicImage, index: int, old: SealedSegment | None, new: SealedSegment) -> None:
+        path = log_path(topic, index, new)
+        if old is not None and (old.first_offset, old.end_offset) != (new.first_offset, new.end_offset):
+            self.fail(SEALED_COUNTS, f"{old} has become {new}")
+        is_new_log = old is None or old.generation != new.generation
+        if is_new_log and new.size_bytes and len(new.members) < self._world.plan.min_insync:
+            self.fail(ENOUGH_COPIES, f"{topic.name}/{index} has {new}")
+        for node_id in new.members if new.size_bytes else ():
+            machine = self._machines[node_id]
+            if is_new_log or node_id not in old.members:
+                damaged = self.damaged.setdefault(machine.number, set())
+                if machine.number in self._unregistered:
+                    damaged.add(path)
+                elif self.has_copy(machine, path, new) or not self._world.faults.has_rotted(machine, path):
+                    damaged.discard(path)
+                if path not in damaged:
+                    self._check_copy(machine, path, new)
+                    self._check_content(machine, (topic.name, index), path, new)
+
+    def _check_content(self, machine: Machine, where: Where, path: str, segment: SealedSegment) -> None:
+        if self.found is not None:
+            return
+        content = bytes(machine.disk.content(path)[: segment.size_bytes])
+        if unsynced := [each for each in self.records.found_in(content) if machine.number not in each.synced]:
+            self.fail(HOLDERS, f"{machine} hasn't synced {unsynced[0]} of {where} {segment}")
+        if path not in self._contents:
+            self._contents[path] = content
+            try:
+                if where in self.records.promised and not where[0].startswith("__"):
+                    self.read(where, segment.first_offset, content, "sealed", segment.end_offset)
+            except KafkaError as error:
+                self.fail(HOLDERS, f"{machine} holds damaged bytes for {where} {segment}: {error}")

@@ -1,0 +1,319 @@
+"""A machine's disk, in memory. Data is kept or lost by the sector, and each change of a folder as a whole."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from itertools import count
+from random import Random
+from typing import TYPE_CHECKING
+
+from simulation.brokers.process import Killed, Process
+from simulation.brokers.threads import on_thread, pause
+from support.lossy_disk import Inode
+from support.sectors import SECTOR_BYTES
+
+from walrusmq.runtime.files import Buffer
+
+if TYPE_CHECKING:
+    from simulation.brokers.machine import Machine
+
+DATA = "/simulated/data"
+TOPICS = f"{DATA}/topics"
+METADATA = f"{DATA}/metadata"
+SIZE_BYTES = 1 << 40
+FIRST_FD = 1 << 20
+"""No real descriptor is this high, so a call that bypasses the simulation fails."""
+
+
+class File(Inode):
+    """A file, with the path that it last had."""
+
+    def __init__(self, number: int, path: str) -> None:
+        super().__init__()
+        self.number = number
+        self.path = path
+        self.modified_ms = 0
+
+
+class Folder:
+    """Its entries as programs see them, and as they are on the medium."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+        self.entries: dict[str, File | Folder] = {}
+        self.stable: dict[str, File | Folder] = {}
+
+
+Change = list[tuple[Folder, str, File | Folder | None]]
+"""What one call has done to folders."""
+
+
+def _error(number: int, path: str = "") -> OSError:
+    return OSError(number, os.strerror(number), *([path] if path else []))
+
+
+class Disk:
+    """What outlives a process, and the faults that are on."""
+
+    def __init__(self, chance: Random) -> None:
+        self.chance = chance
+        self.numbers = count(chance.randrange(2, 1 << 40))
+        self.root = Folder(1)
+        self.root.entries = self.root.stable = {"simulated": Folder(next(self.numbers))}
+        self.unsynced: list[Change] = []
+        self.is_full = False
+        self.stalled_until_us = 0
+        self.fails_sync: Callable[[str], bool] | None = None
+        """Asked with the path at each sync of a file, until it says yes."""
+
+    def find(self, path: str) -> File | Folder | None:
+        found: File | Folder | None = self.root
+        for name in path.split("/"):
+            if name:
+                found = found.entries.get(name) if isinstance(found, Folder) else None
+        return found
+
+    def content(self, path: str) -> bytearray | None:
+        found = self.find(path)
+        return found.cached if isinstance(found, File) else None
+
+    def files(self, path: str = "") -> Iterator[tuple[str, File]]:
+        """All files below a folder, with their paths."""
+        folder = self.find(path)
+        for name, entry in sorted(folder.entries.items()) if isinstance(folder, Folder) else ():
+            if isinstance(entry, File):
+                yield f"{path}/{name}", entry
+            else:
+                yield from self.files(f"{path}/{name}")
+
+    def change(self, *entries: tuple[str, File | Folder | None]) -> None:
+        """Set or remove entries in one step."""
+        change: Change = []
+        for path, entry in entries:
+            parent, _, name = path.rpartition("/")
+            folder = self.find(parent)
+            if not isinstance(folder, Folder):
+                raise _error(errno.ENOENT, path)
+            change.append((folder, name, entry))
+        for folder, name, entry in change:
+            _put(folder.entries, name, entry)
+        self.unsynced.append(change)
+
+    def persist(self, is_kept: Callable[[Change], bool]) -> None:
+        """Write some of the folders' changes to the medium."""
+        changes, self.unsynced = self.unsynced, []
+        for change in changes:
+            if is_kept(change):
+                for folder, name, entry in change:
+                    _put(folder.stable, name, entry)
+            else:
+                self.unsynced.append(change)
+
+    def lose_power(self) -> None:
+        """Keep what was synced, and a random part of the rest."""
+        likelihood = self.chance.choice([0.0, 0.5, 1.0])
+        self.persist(lambda _: self.chance.random() < likelihood)
+        self.unsynced.clear()
+        self._reload(self.root, "")
+
+    def _reload(self, folder: Folder, path: str) -> None:
+        folder.entries = dict(folder.stable)
+        for name, entry in folder.entries.items():
+            if isinstance(entry, Folder):
+                self._reload(entry, f"{path}/{name}")
+            elif entry.cached != entry.stable:
+                entry.lose_some(entry.cached, self.chance)
+                entry.cached = bytearray(entry.stable)
+            if isinstance(entry, File):
+                entry.path = f"{path}/{name}"
+
+    def wipe(self, path: str) -> None:
+        """Remove a folder for good."""
+        if self.find(path) is not None:
+            self.change((path, None))
+        self.persist(lambda _: True)
+
+
+def _put(entries: dict[str, File | Folder], name: str, entry: File | Folder | None) -> None:
+    if entry is None:
+        entries.pop(name, None)
+    else:
+        entries[name] = entry
+
+
+class DiskFiles:
+    """The `Files` of one process. On a thread, calls take time, so anything may happen between two of them."""
+
+    def __init__(self, machine: Machine, process: Process) -> None:
+        self._machine = machine
+        self._process = process
+        self._disk = machine.disk
+        self._world = machine.world
+        self._open: dict[int, File] = {}
+        self._fds = count(FIRST_FD)
+
+    def _call(self) -> None:
+        if self._process.is_dead:
+            raise Killed
+
+    def _change(self) -> None:
+        """The machine may die just before any call that changes something."""
+        self._call()
+        if on_thread() and self._disk.chance.random() < 0.2:
+            pause(100)
+        self._machine.count_down()
+        self._call()
+
+    def _wait_for_sync(self) -> None:
+        self._change()
+        chance = self._disk.chance.random()
+        stall_us = max(0, self._disk.stalled_until_us - self._world.events.now_us)
+        pause(stall_us + int(200 + chance * 4_000 if chance < 0.98 else (1 - chance) * 4_000_000))
+
+    def _file(self, fd: int) -> File:
+        assert fd in self._open, f"descriptor {fd} isn't open"
+        return self._open[fd]
+
+    def _find(self, path: str) -> File | Folder:
+        self._call()
+        found = self._disk.find(path)
+        if found is None:
+            raise _error(errno.ENOENT, path)
+        return found
+
+    def open(self, path: str, /, *, create: bool = False) -> int:
+        if create and self._disk.find(path) is None:
+            self._change()
+            if self._disk.is_full:
+                raise _error(errno.ENOSPC, path)
+            if self._disk.find(path) is None:
+                self._disk.change((path, File(next(self._disk.numbers), path)))
+        found = self._find(path)
+        if not isinstance(found, File):
+            raise _error(errno.EISDIR, path)
+        fd = next(self._fds)
+        self._open[fd] = found
+        return fd
+
+    def close(self, fd: int, /) -> None:
+        del self._open[fd]
+
+    def pread(self, fd: int, size: int, position: int, /) -> bytes:
+        self._call()
+        return bytes(self._file(fd).cached[position : position + size])
+
+    def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:
+        self._change()
+        file, data = self._file(fd), bytes(data)
+        if self._disk.is_full and position + len(data) > len(file.cached):
+            data = data[: max(0, len(file.cached) + -len(file.cached) % SECTOR_BYTES - position)]
+            if not data:
+                raise _error(errno.ENOSPC)
+        file.write(data, position)
+        file.modified_ms = self._machine.now_ms()
+        self._world.checks.written(self._machine, file.path, data)
+        return len(data)
+
+    def fdatasync(self, fd: int, /) -> None:
+        """Only what was written before the call is sure to be synced."""
+        self._call()
+        file, disk = self._file(fd), self._disk
+        content, dirty = bytes(file.cached), set(file.dirty)
+        self._wait_for_sync()
+        if disk.fails_sync is not None and disk.fails_sync(file.path):
+            disk.fails_sync = None
+            file.lose_some(file.cached, disk.chance)
+            self._world.checks.sync_failed(self._machine, file.path)
+            raise _error(errno.EIO)
+        if content == file.cached or not file.cached.startswith(content):
+            file.sync(file.cached)
+        elif len(file.stable) <= len(content) or not file.cached.startswith(file.stable):
+            later = {sector for sector in file.dirty if sector >= len(content) // SECTOR_BYTES}
+            file.sync(content)
+            file.dirty = later
+        if dirty:
+            start, end = max(0, min(dirty) - 1) * SECTOR_BYTES, (max(dirty) + 1) * SECTOR_BYTES
+            self._world.checks.synced(self._machine, file.path, file.stable[start:end])
+        self._change()
+
+    def ftruncate(self, fd: int, size: int, /) -> None:
+        self._change()
+        file = self._file(fd)
+        before = len(file.cached)
+        file.write_back_some(file.cached, self._disk.chance)
+        del file.cached[size:]
+        file.cached.extend(bytes(size - len(file.cached)))
+        file.touch(min(before, size), max(before, size))
+        self._world.checks.removed(self._machine, file.path)
+
+    def size(self, fd: int, /) -> int:
+        self._call()
+        return len(self._file(fd).cached)
+
+    def size_of(self, path: str, /) -> int | None:
+        self._call()
+        content = self._disk.content(path)
+        return None if content is None else len(content)
+
+    def modified_ms(self, path: str, /) -> int:
+        return getattr(self._find(path), "modified_ms", 0)
+
+    def set_modified_ms(self, path: str, written_ms: int, /) -> None:
+        self._find(path).modified_ms = written_ms
+
+    def replace(self, source: str, target: str, /) -> None:
+        self._change()
+        found = self._find(source)
+        self._disk.change((source, None), (target, found))
+        if isinstance(found, File):
+            found.path = target
+        for path, file in self._disk.files(target):
+            file.path = path
+        for path in (source, target):
+            self._world.checks.removed(self._machine, path)
+
+    def unlink(self, path: str, /) -> None:
+        self._change()
+        self._find(path)
+        self._disk.change((path, None))
+        self._world.checks.removed(self._machine, path)
+
+    def mkdir(self, path: str, /) -> None:
+        self._change()
+        if self._disk.find(path) is None:
+            if self._disk.is_full:
+                raise _error(errno.ENOSPC, path)
+            self._disk.change((path, Folder(next(self._disk.numbers))))
+
+    def listdir(self, path: str, /) -> list[str]:
+        found = self._find(path)
+        if not isinstance(found, Folder):
+            raise _error(errno.ENOTDIR, path)
+        return list(found.entries)
+
+    def exists(self, path: str, /) -> bool:
+        self._call()
+        return self._disk.find(path) is not None
+
+    def sync_folder(self, path: str, /) -> None:
+        folder = self._find(path)
+        self._wait_for_sync()
+        self._disk.persist(lambda change: any(each is folder for each, _, _ in change))
+
+    def free_bytes(self, path: str, /) -> int:
+        return 0 if self._disk.is_full else SIZE_BYTES // 2
+
+    def total_bytes(self, path: str, /) -> int:
+        return SIZE_BYTES
+
+    def remove_tree(self, path: str, /) -> None:
+        if self.exists(path):
+            self.unlink(path)
+
+    def folder_id(self, path: str, /) -> int:
+        return self._find(path).number
+
+    def boot_id(self) -> str:
+        return f"{self._machine.host}-{self._machine.boots}"

@@ -1,0 +1,234 @@
+"""The faults of the turmoil. Each ends by itself, and disks are lost only as far as the copies allow."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from simulation.brokers.checks import log_path
+from simulation.brokers.disk import DATA, TOPICS
+from simulation.brokers.machine import Machine
+from simulation.brokers.tcp import Way
+from simulation.events import US_PER_MS
+
+if TYPE_CHECKING:
+    from simulation.brokers.world import BrokerWorld
+
+DURATIONS_MS = (5, 100, 400, 1_000, 2_500, 4_500)
+ROT = b"<rot>"
+
+
+class Faults:
+    """A scenario calls the faults itself. Otherwise `begin` draws them."""
+
+    def __init__(self, world: BrokerWorld) -> None:
+        self._world = world
+        self._events = world.events
+        self._network = world.network
+        self._chance = world.random("faults")
+        self._rejected_until_us: dict[int, int] = {}
+        self._rotted: set[tuple[int, str]] = set()
+        self._has_lost_disk = False
+        self._kinds: dict[Callable[[Machine, int], object], int] = {}
+        self.ends_us = 0
+        """When the last fault ends."""
+
+    def may_be_misjudged(self, machine: Machine) -> bool:
+        """Whether a firewall may have made the node look crashed, while its lease still runs."""
+        until_us = self._rejected_until_us.get(machine.number)
+        return until_us is not None and self._events.now_us < until_us + 2 * self._world.plan.lease_ms * US_PER_MS
+
+    def has_rotted(self, machine: Machine, path: str) -> bool:
+        return (machine.number, path) in self._rotted
+
+    def is_rotten(self, data: bytes) -> bool:
+        return ROT in data
+
+    def begin(self) -> None:
+        """Inject faults until the world is calm. Each run has only some of the kinds, so that those meet more often."""
+        weights = {
+            self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
+            self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
+            self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.remove: 1,
+        }  # fmt: skip
+        if self._world.plan.copies > 1:
+            weights |= {self.wipe: 3, self.rot: 1, self.replace: 1, self.lose_for_good: 1}
+        self._kinds = {kind: weight for kind, weight in weights.items() if self._chance.random() < 0.6} or weights
+        self._plan_next()
+
+    def _plan_next(self) -> None:
+        """Some faults follow each other closely, so that the second meets the recovery from the first."""
+        mean_us = self._world.plan.fault_gap_us if self._chance.random() < 0.7 else 30_000
+        self._events.after(int(self._chance.expovariate(1 / mean_us)), self._inject)
+
+    def _inject(self) -> None:
+        if self._world.is_ending:
+            return
+        (kind,) = self._chance.choices(list(self._kinds), list(self._kinds.values()))
+        machine = self._chance.choice(self._world.in_service)
+        duration_us = int(self._chance.choice(DURATIONS_MS) * US_PER_MS * self._chance.uniform(0.7, 1.3))
+        if kind(machine, duration_us) is not False:
+            self._world.statistics.faults[kind.__name__.replace("_", " ")] += 1
+        self._plan_next()
+
+    def _until(self, duration_us: int, end: Callable[[], None]) -> None:
+        self.ends_us = max(self.ends_us, self._events.now_us + duration_us)
+        self._events.after(duration_us, end)
+
+    def _other(self, machine: Machine) -> Machine:
+        return self._chance.choice([each for each in self._world.in_service if each is not machine])
+
+    # Processes and machines
+
+    def kill(self, machine: Machine, duration_us: int) -> None:
+        machine.kill()
+        self._until(duration_us, machine.start)
+
+    def stop(self, machine: Machine, duration_us: int) -> None:
+        machine.stop(duration_us)
+        self._until(duration_us, lambda: None)
+
+    def cut_power(self, machine: Machine, duration_us: int) -> None:
+        machine.lose_power()
+        self._until(duration_us, machine.start)
+
+    def cut_all_power(self, _: Machine, duration_us: int) -> None:
+        for machine in self._world.in_service:
+            self.cut_power(machine, self._chance.randint(0, duration_us))
+
+    def die_at_work(self, machine: Machine, duration_us: int) -> None:
+        """Between two calls to the disk. That may be during the next start."""
+        fault = self._chance.choice([self.kill, self.cut_power, self.cut_power, self.cut_all_power])
+        if self._chance.random() < 0.3:
+            machine.kill()
+            machine.start()
+        machine.doom(self._chance.randrange(30), lambda: self._world.is_ending or fault(machine, duration_us))
+
+    def freeze(self, machine: Machine, duration_us: int) -> None:
+        machine.note(f"freezes for {duration_us} µs")
+        machine.process.freeze(duration_us)
+        self._until(duration_us, lambda: None)
+
+    # The network
+
+    def _apply(self, what: str, faulty: list[Way], ways: list[Way], duration_us: int) -> None:
+        self._world.trace.note("network", f"{what} for {duration_us} µs: {ways}")
+        faulty += ways
+        for way in ways:
+            self._until(duration_us, partial(faulty.remove, way))
+
+    def cut(self, ways: list[tuple[Machine, Machine]], duration_us: int) -> None:
+        self._apply("cut", self._network.cut, [(source.host, target.host) for source, target in ways], duration_us)
+
+    def isolate(self, machine: Machine, duration_us: int) -> None:
+        """From the other nodes. Clients still reach it."""
+        others = [each for each in self._world.machines if each is not machine]
+        self.cut([way for other in others for way in ((machine, other), (other, machine))], duration_us)
+
+    def cut_link(self, machine: Machine, duration_us: int) -> None:
+        other = self._chance.choice([self._other(machine), self._other(machine), self._world.clients])
+        self.cut([(machine, other), (other, machine)][: self._chance.randint(1, 2)], duration_us)
+
+    def slow_link(self, machine: Machine, duration_us: int) -> None:
+        other = self._other(machine)
+        self._apply("slow", self._network.slow, [(other.host, machine.host)], duration_us)
+
+    def reset(self, machine: Machine, _: int) -> None:
+        other = self._other(machine)
+        machine.note(f"has its connections to {other} reset")
+        self._network.reset((machine.host, other.host))
+
+    def reject(self, machine: Machine, duration_us: int) -> None:
+        """A firewall makes a live node look crashed. It may still reach the others."""
+        ways = [(each.host, machine.host) for each in self._world.machines if each is not machine]
+        if self._chance.random() < 0.7:
+            ways += [way[::-1] for way in ways]
+        until_us = max(self._rejected_until_us.get(machine.number, 0), self._events.now_us + duration_us)
+        self._rejected_until_us[machine.number] = until_us
+        self._apply("rejected", self._network.rejected, ways, duration_us)
+        for way in ways:
+            self._network.reset(way)
+
+    # Disks
+
+    def stall_disk(self, machine: Machine, duration_us: int) -> None:
+        machine.note(f"can't sync for {duration_us} µs")
+        machine.disk.stalled_until_us = self._events.now_us + duration_us
+        self._until(duration_us, lambda: None)
+
+    def fill_disk(self, machine: Machine, duration_us: int) -> None:
+        machine.note(f"has a full disk for {duration_us} µs")
+        machine.disk.is_full = True
+        self._until(duration_us, partial(setattr, machine.disk, "is_full", False))
+
+    def _may_lose_disk(self) -> bool:
+        """Only one disk is lost at a time: the last loss must have been repaired."""
+        if self._has_lost_disk and self._world.lacking() is not None:
+            return False
+        self._has_lost_disk = True
+        return True
+
+    def fail_sync(self, machine: Machine, duration_us: int) -> None:
+        below = self._chance.choice([TOPICS, TOPICS, DATA])
+        machine.disk.fails_sync = lambda path: path.startswith(below)
+        self._until(duration_us, partial(setattr, machine.disk, "fails_sync", None))
+
+    def wipe(self, machine: Machine, duration_us: int, folder: str = TOPICS) -> bool:
+        """The node comes back without its records."""
+        if not self._may_lose_disk():
+            return False
+        self._destroy(machine, folder)
+        self._until(duration_us, machine.start)
+        return True
+
+    def _destroy(self, machine: Machine, folder: str) -> None:
+        self._chance.choice([machine.kill, machine.lose_power])()
+        machine.note(f"loses {folder}")
+        self._world.checks.destroyed(machine, [path for path, _ in machine.disk.files(TOPICS)], is_wiped=True)
+        machine.disk.wipe(folder)
+
+    def replace(self, machine: Machine, duration_us: int) -> bool:
+        """The machine comes back with an empty disk, at its old address."""
+        return self._world.operator.is_quorum_whole and self.wipe(machine, duration_us, DATA)
+
+    def lose_for_good(self, machine: Machine, duration_us: int) -> bool:
+        """The operator adds another machine, and removes the dead node."""
+        if not self._world.operator.is_quorum_whole or not self._may_lose_disk():
+            return False
+        self._destroy(machine, DATA)
+        machine.is_retired = True
+        self._until(duration_us, partial(self._world.operator.replace, machine))
+        return True
+
+    def rot(self, machine: Machine, _: int) -> bool:
+        """Some bytes of a sealed segment change on the disk."""
+        held = [
+            (log_path(topic, index, segment), segment)
+            for topic, index, partition in self._world.checks.image.partitions()
+            for segment in partition.sealed
+            if machine.node_id in segment.members and segment.size_bytes
+        ]
+        if not held or self._world.lacking() is not None or not self._may_lose_disk():
+            return False
+        path, segment = self._chance.choice(held)
+        machine.note(f"has rot in {path}")
+        self._world.checks.destroyed(machine, [path], is_wiped=False)
+        self._rotted.add((machine.number, path))
+        file, end = machine.disk.find(path), segment.size_bytes - 1
+        file.cached[end - len(ROT) : end] = ROT
+        file.stable[:] = file.cached
+        return True
+
+    # The operator
+
+    def drain(self, machine: Machine, duration_us: int) -> None:
+        self._world.operator.drain(machine, duration_us)
+        self._until(duration_us, lambda: None)
+
+    def remove(self, machine: Machine, _: int) -> bool:
+        """Remove a live node, after adding another if the cluster would be too small."""
+        if not self._world.operator.is_quorum_whole:
+            return False
+        self._world.operator.replace(machine)
+        return True

@@ -1,0 +1,61 @@
+"""What a seed decides before the run: the cluster, its topics, and how rough the times are."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from random import Random
+
+from simulation.events import US_PER_S
+
+ROTATING, COMPACTED, EXPIRING = "rotating", "compacted", "expiring"
+TOPICS = {
+    ROTATING: (2, {}),
+    COMPACTED: (1, {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.1"}),
+    EXPIRING: (1, {"retention.ms": "4000"}),
+}
+"""The number of partitions and the configs, by name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The defaults suit a scenario."""
+
+    nodes: int = 3
+    copies: int = 3
+    fsync: str = "batch"
+    topics: tuple[str, ...] = (ROTATING,)
+    segment_entries: int = 1_000
+    lease_ms: int = 3_000
+    rejoin_ms: int = 1_000
+    repair_delay_ms: int = 3_000
+    snapshot_entries: int = 5_000
+    """How often the metadata log takes a snapshot."""
+    reading_us: int = 0
+    """The time that passes whenever a node reads its clock."""
+    think_s: float = 0.3
+    """The mean pause of a producer."""
+    fault_gap_us: int = US_PER_S
+    """The mean time between two faults."""
+    turmoil_us: int = 0
+
+    @property
+    def min_insync(self) -> int:
+        return 2 if self.copies >= 3 else 1
+
+
+def draw_plan(chance: Random) -> Plan:
+    return Plan(
+        nodes=chance.choice([3, 3, 3, 3, 4, 4, 5]),
+        copies=chance.choice([3, 3, 3, 3, 3, 1]),
+        fsync=chance.choice(["batch", "interval"]),
+        topics=(ROTATING, chance.choice([COMPACTED, COMPACTED, EXPIRING])),
+        segment_entries=chance.choice([3, 6, 12, 30]),
+        lease_ms=chance.choice([1_500, 3_000]),
+        rejoin_ms=chance.choice([200, 1_000]),
+        repair_delay_ms=chance.choice([500, 3_000]),
+        snapshot_entries=chance.choice([15, 5_000]),
+        reading_us=chance.choice([0, 0, 0, 20]),
+        think_s=chance.choice([0.5, 1.0]),
+        fault_gap_us=chance.choice([400_000, 800_000, 1_500_000]),
+        turmoil_us=chance.randint(4, 9) * US_PER_S,
+    )

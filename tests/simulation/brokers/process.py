@@ -1,0 +1,214 @@
+"""A process: an asyncio event loop in virtual time, with a clock of its own. It can be frozen or killed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from simulation.events import US_PER_S
+
+if TYPE_CHECKING:
+    from simulation.brokers.machine import Machine
+
+TURN_US = 20
+"""What a turn of the loop takes, so that time passes for code that polls."""
+
+
+class Killed(BaseException):
+    """Unwinds the code of a process that has died in the middle of a call. Nothing that it does has any effect."""
+
+
+class Running:
+    """Whose code runs now. The replacements for the system's functions act on this process."""
+
+    process: Process
+
+
+class _Call:
+    """Like ``asyncio.TimerHandle``."""
+
+    __slots__ = ("arguments", "callback", "context", "when_s")
+
+    def __init__(self, callback: Any, arguments: tuple[Any, ...], context: Any, when_s: float = 0.0) -> None:
+        self.callback, self.arguments, self.context, self.when_s = callback, arguments, context, when_s
+
+    def cancel(self) -> None:
+        self.callback = self.arguments = None
+
+    def cancelled(self) -> bool:
+        return self.callback is None
+
+    def when(self) -> float:
+        return self.when_s
+
+
+class _Task(asyncio.Task[Any]):
+    """Hashed by its number instead of its address, so that a set of tasks has the same order in every run."""
+
+    def __init__(self, number: int, coroutine: Any, **how: Any) -> None:
+        self._number = number
+        super().__init__(coroutine, **how)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+class Process(asyncio.AbstractEventLoop):
+    """As in asyncio, a turn runs what was scheduled before it, then what has arrived, and then the timers."""
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine = machine
+        self.world = machine.world
+        self.is_dead = False
+        self.tasks: list[_Task] = []
+        """All tasks there have been. Kept, because a dead process's coroutines would otherwise be finalised."""
+        self.sockets: dict[int, Any] = {}
+        self.threads: list[Any] = []
+        self._events = machine.world.events
+        self._soon: list[_Call] = []
+        self._arrived: list[_Call] = []
+        self._due: list[_Call] = []
+        self._has_turn = False
+        self._frozen_until_us = 0
+
+    def die(self) -> None:
+        """Run nothing more."""
+        self.is_dead = True
+
+    def freeze(self, duration_us: int) -> None:
+        """Get no CPU for a while. The kernel goes on accepting connections and bytes."""
+        self._frozen_until_us = self._events.now_us + duration_us
+
+    def enter(self, run: Callable[[], None]) -> None:
+        """Run code as this process, unless it is dead."""
+        if self.is_dead:
+            return
+        if self._frozen_until_us > self._events.now_us:
+            self._events.at(self._frozen_until_us, partial(self.enter, run))
+            return
+        Running.process = self
+        run()
+
+    def arrive(self, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Call back for something that a socket has reported."""
+        self._arrived.append(_Call(callback, arguments, None))
+        self._wake()
+
+    def _wake(self) -> None:
+        if not self._has_turn:
+            self._has_turn = True
+            self._events.after(TURN_US, self._enter_turn)
+
+    def _enter_turn(self) -> None:
+        self.enter(self._turn)
+
+    def _turn(self) -> None:
+        calls, self._soon, self._has_turn = self._soon, [], False
+        if self._arrived or self._due:
+            calls += self._arrived + self._due
+            self._arrived, self._due = [], []
+        asyncio._set_running_loop(self)
+        try:
+            for call in calls:
+                if self.is_dead:
+                    break
+                if call.callback is None:
+                    continue
+                if call.context is None:
+                    call.callback(*call.arguments)
+                else:
+                    call.context.run(call.callback, *call.arguments)
+        except Killed:
+            pass
+        except Exception:
+            if not self.is_dead:
+                raise
+        finally:
+            asyncio._set_running_loop(None)
+
+    def _ring(self, call: _Call) -> None:
+        if call.callback is not None:
+            self._due.append(call)
+            if not self._has_turn:
+                self._has_turn = True
+                self.enter(self._turn)
+
+    def time(self) -> float:
+        return self.machine.monotonic()
+
+    def get_debug(self) -> bool:
+        return False
+
+    def is_running(self) -> bool:
+        return True
+
+    def is_closed(self) -> bool:
+        return False
+
+    def call_soon(self, callback: Any, *arguments: Any, context: contextvars.Context | None = None) -> Any:
+        call = _Call(callback, arguments, context)
+        self._soon.append(call)
+        self._wake()
+        return call
+
+    call_soon_threadsafe = call_soon
+
+    def call_later(self, delay: float, callback: Any, *arguments: Any, context: Any = None) -> Any:
+        call = _Call(callback, arguments, context, self.time() + delay)
+        self._events.after(int(max(0.0, delay) * US_PER_S / self.machine.rate) + 1, partial(self._ring, call))
+        return call
+
+    def call_at(self, when: float, callback: Any, *arguments: Any, context: Any = None) -> Any:
+        return self.call_later(when - self.time(), callback, *arguments, context=context)
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(self, coro: Coroutine[Any, Any, Any], **how: Any) -> asyncio.Task[Any]:  # type: ignore[override]
+        task = _Task(len(self.tasks), coro, loop=self, **how)
+        self.tasks.append(task)
+        return task
+
+    def run_in_executor(self, executor: Any, func: Any, *arguments: Any) -> Any:
+        from simulation.brokers.threads import Executor
+
+        return asyncio.wrap_future((executor or Executor(1)).submit(func, *arguments), loop=self)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if not self.is_dead:
+            self.world.checks.unexpected(self.machine, context["message"], context.get("exception"))
+
+    def report_lost_errors(self) -> None:
+        """Report the failed tasks that nobody has asked about, as asyncio does when it drops them."""
+        for task in self.tasks:
+            if task.done() and task._log_traceback:
+                self.call_exception_handler({"message": f"{task.get_name()} failed", "exception": task.exception()})
+
+    async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
+        return await self.world.network.connect(self, protocol_factory, (host, port))
+
+    async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **how: Any) -> Any:
+        server = self.world.network.server(self, protocol_factory, how.get("sock") or (host, port))
+        if how.get("start_serving", True):
+            await server.start_serving()
+        return server
+
+    async def sock_accept(self, sock: Any) -> Any:
+        while not sock.backlog:  # noqa: ASYNC110 (only a node's first start does this)
+            await asyncio.sleep(0.01)
+        return sock.backlog.popleft(), None
+
+    async def sock_recv(self, sock: Any, nbytes: int) -> bytes:
+        while (data := sock.take_received()) is None:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        return data
+
+    def add_reader(self, fd: Any, callback: Any, *arguments: Any) -> None:
+        self.sockets[fd].watch(partial(callback, *arguments))
+
+    def remove_reader(self, fd: Any) -> bool:
+        self.sockets[fd].watch(None)
+        return True

@@ -1,0 +1,155 @@
+"""Replaces the operating system under the broker's modules: time, chance, threads, sockets and descriptors.
+
+Modules are searched for the things to replace, so the broker can change without this file. The change is permanent,
+so simulations have a process of their own.
+"""
+
+from __future__ import annotations
+
+import concurrent.futures
+import fcntl
+import gc
+import importlib
+import os
+import pkgutil
+import queue
+import random
+import secrets
+import socket
+import threading
+import time
+import uuid
+from functools import cache
+from types import ModuleType, SimpleNamespace
+from typing import Any
+
+from simulation.brokers import tcp, threads
+from simulation.brokers.process import Running
+from simulation.events import US_PER_S
+
+from walrusmq.runtime import clock
+
+PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics")
+NOT_SIMULATED = ("walrusmq.broker.overview.pages", "walrusmq.metrics.exporter", "walrusmq.runtime.loop_thread")
+
+numbers: dict[int, tuple[int, object]] = {}
+"""The objects that were hashed in this run, by address, with their numbers."""
+
+
+def _numbered(thing: object) -> int:
+    """A hash that doesn't depend on the address, so that sets have the same order in every run."""
+    known = numbers.get(id(thing))
+    if known is None:
+        known = numbers[id(thing)] = len(numbers), thing
+    return known[0]
+
+
+def _monotonic(*_: object) -> float:
+    return Running.process.machine.monotonic()
+
+
+def _random(seed: object = None) -> random.Random:
+    return random.Random(random.random() if seed is None else seed)
+
+
+def _like(module: ModuleType, **replaced: object) -> SimpleNamespace:
+    return SimpleNamespace(**{**vars(module), **replaced})
+
+
+def _make_folders(path: object, exist_ok: bool = False) -> None:
+    Running.process.machine.files.mkdir(str(path))
+
+
+def _on_disk(name: str) -> Any:
+    return lambda *arguments: getattr(Running.process.machine.files, name)(*arguments)
+
+
+def _send_file(socket_fd: int, fd: int, position: int, size: int) -> int:
+    return Running.process.sockets[socket_fd].send(Running.process.machine.files.pread(fd, size, position))
+
+
+def _write(socket_fd: int, data: bytes) -> int:
+    connection = Running.process.sockets.get(socket_fd)
+    if connection is None:
+        raise BrokenPipeError
+    return connection.send(data)
+
+
+def _replacements() -> list[tuple[object, object]]:
+    system = _like(
+        os,
+        urandom=random.randbytes,
+        cpu_count=lambda: 2,
+        getpid=lambda: 1,
+        makedirs=_make_folders,
+        open=lambda path, *_: Running.process.machine.files.open(str(path), create=True),
+        write=_write,
+        writev=lambda fd, buffers: _write(fd, b"".join(buffers)),
+        sendfile=_send_file,
+        **{name: _on_disk(name) for name in ("close", "pread", "pwrite", "ftruncate")},
+    )
+    times = _like(
+        time,
+        monotonic=_monotonic,
+        perf_counter=_monotonic,
+        clock_gettime=_monotonic,
+        time=lambda: Running.process.machine.now_ms() / 1000,
+        sleep=lambda seconds: threads.pause(int(seconds * US_PER_S)),
+    )
+    return [
+        (os, system),
+        (time, times),
+        (clock.perf_counter, _monotonic),
+        (fcntl, _like(fcntl, flock=lambda *_: None)),
+        (random, _like(random, Random=_random, SystemRandom=_random)),
+        (secrets, _like(secrets, token_bytes=random.randbytes, randbits=random.getrandbits)),
+        (uuid, _like(uuid, uuid4=lambda: uuid.UUID(bytes=random.randbytes(16), version=4))),
+        (socket, _like(socket, socket=tcp.Socket, create_connection=None, getaddrinfo=None)),
+        (threading, SimpleNamespace(Thread=threads.Thread)),
+        (threading.Thread, threads.Thread),
+        (queue.SimpleQueue, threads.Queue),
+        (concurrent.futures.ThreadPoolExecutor, threads.Executor),
+    ]
+
+
+def _modules() -> list[ModuleType]:
+    names = []
+    for name in PACKAGES:
+        package = importlib.import_module(f"walrusmq.{name}")
+        names += [found.name for found in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")]
+    return [importlib.import_module(name) for name in names if name not in NOT_SIMULATED]
+
+
+@cache
+def replace_system() -> None:
+    """Put the simulation under the broker, in this process."""
+    modules, replacements = _modules(), {id(real): simulated for real, simulated in _replacements()}
+    for module in modules:
+        for name, value in list(vars(module).items()):
+            if id(value) in replacements:
+                setattr(module, name, replacements[id(value)])
+            elif isinstance(value, type) and value.__module__ == module.__name__ and value.__hash__ is object.__hash__:
+                value.__hash__ = _numbered
+    concurrent.futures.ThreadPoolExecutor = threads.Executor  # some functions import it when they need it
+    _economise()
+    gc.freeze()
+
+
+def _economise() -> None:
+    """Slow down the timers that only poll, and shrink what only takes room."""
+    from walrusmq.broker.cluster import admission, heartbeats
+    from walrusmq.broker.partitions import scrubber
+    from walrusmq.broker.server import request_memory
+    from walrusmq.consensus import metadata_log, reserve
+    from walrusmq.consensus.raft.config import RaftConfig
+    from walrusmq.consensus.transport.limits import TransportTimes
+    from walrusmq.metrics import loop_lag
+
+    heartbeats.HEARTBEAT_S = 0.3
+    RaftConfig.__init__.__kwdefaults__["heartbeat_s"] = 0.2
+    metadata_log.EXPIRY_EVERY_S = admission.VOTER_CHECK_S = 0.25
+    scrubber.PAUSE_BYTES = 6 << 20
+    loop_lag.TICK_SECONDS = 60.0
+    reserve.RESERVE_BYTES = 2 * reserve.BLOCK_BYTES
+    request_memory.RECEIVE_BUFFER_BYTES = 1 << 16
+    TransportTimes.__init__.__kwdefaults__["check_ms"] = 200

@@ -1,0 +1,281 @@
+"""Whole nodes in one thread, with clients and faults, all drawn from one seed.
+
+During the turmoil only safety is checked. In the calm, every partition must take records again and get all its copies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import random
+import sys
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from typing import Any
+
+from greenlet import getcurrent
+from simulation.brokers import system
+from simulation.brokers.administrator import Operator
+from simulation.brokers.checks import Checks, log_path
+from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
+from simulation.brokers.faults import Faults
+from simulation.brokers.machine import INTERNAL_PORT, Machine
+from simulation.brokers.plan import TOPICS, Plan, draw_plan
+from simulation.brokers.process import Process, Running
+from simulation.brokers.records import Where
+from simulation.brokers.tcp import Network
+from simulation.events import US_PER_MS, US_PER_S, EventQueue
+from simulation.statistics import Statistics
+from simulation.trace import Trace
+from simulation.violations import Violation
+
+from walrusmq.consensus.metadata_log import MetadataLog
+
+STARTS = "a new cluster starts"
+WRITABLE = "once the faults end, every partition takes records"
+COPIED = "once the faults end, every segment gets all its copies"
+READABLE = "once the faults end, every record can be read"
+
+CALM_US = 40 * US_PER_S
+"""The limit for each step of the calm."""
+STEP_US = 100 * US_PER_MS
+CLIENTS_HOST = 250
+
+
+class _Log(logging.Handler):
+    """Puts the nodes' log lines into the trace. A traceback fails the run."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        process = Running.process
+        if not process.is_dead:
+            process.machine.note(f"{record.levelname.lower()}: {record.getMessage()}")
+            if record.exc_info and record.levelno >= logging.ERROR:
+                process.world.checks.unexpected(process.machine, record.getMessage(), record.exc_info[1])
+
+
+class BrokerWorld:
+    """One seed. `run` raises Violation if a promise is broken. It needs a process of its own (see `system`)."""
+
+    option = " --brokers"
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        build: None = None,
+        plan: Plan | None = None,
+        minutes: int | None = None,
+        show: Callable[[str], None] | None = None,
+    ) -> None:
+        """``plan`` and ``minutes`` of turmoil override the seed's values. ``show`` gets the trace line by line."""
+        self.seed = seed
+        self.plan = plan or draw_plan(self.random("plan"))
+        if minutes is not None:
+            self.plan = replace(self.plan, turmoil_us=minutes * 60 * US_PER_S)
+        self.events = EventQueue()
+        self.trace = Trace(self.events, show)
+        self.statistics = Statistics(worlds=1)
+        self.timing = self.random("timing")
+        self.stack = getcurrent()
+        self.network = Network(self)
+        self.checks = Checks(self)
+        self.faults = Faults(self)
+        self.operator = Operator(self)
+        self.machines: list[Machine] = []
+        self.clients = Machine(self, CLIENTS_HOST, "clients")
+        self.partitions = [(name, index) for name in self.plan.topics for index in range(TOPICS[name][0])]
+        self.is_ending = False
+        """Whether no more faults begin."""
+        self.is_calm = False
+        self.on_command: Callable[[Any], None] = lambda command: None
+        """Called when the first node has applied a command, before that node acts on it."""
+        self._processes = [self.clients.process]
+        self._hosts = {self.clients.host: self.clients}
+        self._writers: list[Producer | Committer] = []
+        self._tasks: list[asyncio.Task[Any]] = []
+
+    def random(self, name: str) -> random.Random:
+        return random.Random(f"{self.seed} {name}")
+
+    @property
+    def in_service(self) -> list[Machine]:
+        return [machine for machine in self.machines if not machine.is_retired]
+
+    def machine_at(self, host: str) -> Machine:
+        return self._hosts[host]
+
+    def machine_of(self, node_id: int) -> Machine:
+        return next(machine for machine in self.machines if machine.node_id == node_id)
+
+    def add_machine(self) -> Machine:
+        machine = Machine(self, len(self.machines) + 1)
+        self.machines.append(machine)
+        self._hosts[machine.host] = machine
+        return machine
+
+    def new_process(self, machine: Machine) -> Process:
+        self._processes.append(Process(machine))
+        return self._processes[-1]
+
+    def settings(self, machine: Machine) -> dict[str, object]:
+        plan = self.plan
+        given: dict[str, object] = {
+            "cluster.secret": "the same on all nodes",
+            "fsync": plan.fsync,
+            "lease.ms": plan.lease_ms,
+            "replica.rejoin.ms": plan.rejoin_ms,
+            "repair.delay.ms": plan.repair_delay_ms,
+            "monitor.check.ms": 500,
+            "log.retention.check.interval.ms": 1_000,
+            "log.cleaner.backoff.ms": 1_000,
+            "log.segment.delete.delay.ms": 500,
+            "offsets.topic.num.partitions": 1,
+        }
+        if plan.copies == 1:
+            given |= {"default.replication.factor": 1, "offsets.topic.replication.factor": 1}
+        if others := [f"{each.host}:{INTERNAL_PORT}" for each in self.machines if each is not machine]:
+            given["join"] = ",".join(others)
+        return given
+
+    def command_applied(self, index: int, command: Any) -> None:
+        self.statistics.committed += 1
+        self.trace.note("image", f"{index}: {command}")
+        self.on_command(command)
+
+    def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run a client's work."""
+        self._tasks.append(task := self.clients.process.create_task(work))
+        return task
+
+    def run(self) -> Statistics:
+        """Run the seed, and return what happened."""
+        system.replace_system()
+        random.seed(self.seed)
+        MetadataLog.__init__.__kwdefaults__["snapshot_every_entries"] = self.plan.snapshot_entries
+        logger = logging.getLogger("walrusmq")
+        logger.handlers, logger.propagate = [_Log()], False
+        logger.setLevel(logging.INFO)
+        gc.disable()  # it would finalise the coroutines of dead processes at moments that no seed decides
+        try:
+            self.trace.note("world", str(self.plan))
+            self._found_cluster()
+            self.turmoil()
+            self._calm()
+        finally:
+            self._clean_up()
+        self.statistics.virtual_us, self.statistics.events = self.events.now_us, self.events.event_count
+        return self.statistics
+
+    def run_for(self, duration_us: int) -> None:
+        until_us, checks = self.events.now_us + duration_us, self.checks
+        while checks.found is None and self.events.run_next(until_us):
+            pass
+        for task in self._tasks:
+            if task.done() and not task.cancelled():
+                task.result()
+        if checks.found is not None:
+            raise checks.found
+
+    def run_until(self, lacking: Callable[[], object], check: str, step_us: int = STEP_US) -> None:
+        """Run until ``lacking`` names nothing any more."""
+        until_us = self.events.now_us + CALM_US
+        while what := lacking():
+            if self.events.now_us > until_us:
+                raise Violation(check, f"after {CALM_US // US_PER_S} s: {what}")
+            self.run_for(step_us)
+
+    def _found_cluster(self) -> None:
+        for _ in range(self.plan.nodes):
+            self.add_machine().start()
+            self.run_until(self._not_serving, STARTS, 10_000)
+        self.run_until(lambda: not self.operator.is_quorum_whole, STARTS, 10_000)
+        self.operator.create_topics()
+        self.run_until(self._unfinished_jobs, STARTS, 10_000)
+
+    def start_clients(self) -> None:
+        for where in self.partitions:
+            name = f"{where[0]}/{where[1]}"
+            self._writers += [
+                IdempotentProducer(self, f"idempotent {name}", where),
+                Producer(self, f"plain {name}", where),
+            ]
+            self.spawn(Consumer(self, f"consumer {name}", where).run())
+        self._writers.append(Committer(self, "committer"))
+        for writer in self._writers:
+            self.spawn(writer.run())
+
+    def turmoil(self) -> None:
+        """A scenario replaces this."""
+        self.start_clients()
+        self.run_for(US_PER_S // 2)
+        self.faults.begin()
+        self.run_for(self.plan.turmoil_us)
+
+    def _calm(self) -> None:
+        self.is_ending = True
+        self.run_for(max(0, self.faults.ends_us - self.events.now_us))
+        self.trace.note("world", "calm from here on")
+        self.run_until(lambda: self._unfinished_jobs() or self._not_serving(), WRITABLE)
+        self.is_calm = True
+        if not self._writers:
+            self._writers = [Producer(self, f"last {where[0]}/{where[1]}", where) for where in self.partitions]
+            for writer in self._writers:
+                self.spawn(writer.run())
+        self.run_until(lambda: [writer.name for writer in self._writers if not writer.is_done], WRITABLE)
+        self.run_until(self.lacking, COPIED)
+        readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
+        self.run_until(lambda: [where for where, reader in readers.items() if not reader.done()], READABLE)
+        ends: dict[Where, int] = {where: reader.result() for where, reader in readers.items()}
+        self.checks.check_end(ends)
+        for machine in self.in_service:
+            machine.process.report_lost_errors()
+        self.run_for(0)
+
+    def _not_serving(self) -> list[Machine]:
+        return [machine for machine in self.in_service if not machine.is_serving]
+
+    def _unfinished_jobs(self) -> list[str]:
+        return [job.get_coro().__qualname__ for job in self.operator.jobs if not job.done()]
+
+    def lacking(self) -> str | None:
+        """What keeps the cluster from being whole: a node that is missing, or a segment without all its copies."""
+        image, machines = self.checks.image, {machine.node_id: machine for machine in self.in_service}
+        if self._not_serving() or {node.id for node in image.live_nodes} != machines.keys():
+            return f"nodes {list(machines)} should be live"
+        if image.nodes.keys() != machines.keys():
+            return f"only nodes {list(machines)} should be registered"
+        for topic, index, partition in image.partitions():
+            if len(image.current_members(partition)) < self.plan.copies > 1:
+                return f"{topic.name}/{index} has {partition.open}"
+            for segment in partition.sealed:
+                path = log_path(topic, index, segment)
+                holders = [each for each in segment.members if self.checks.has_copy(machines[each], path, segment)]
+                if segment.size_bytes and not len(segment.members) == len(holders) >= self.plan.copies:
+                    return f"nodes {holders} have {topic.name}/{index} {segment}"
+        return None
+
+    def _clean_up(self) -> None:
+        """Free everything now. The dead processes' coroutines raise errors as they are finalised."""
+        hook, sys.unraisablehook = sys.unraisablehook, lambda _: None
+        for process in self._processes:
+            process.die()
+        for process in self._processes:
+            Running.process = process
+            for thread in process.threads:
+                thread.unwind()
+            asyncio._set_running_loop(process)
+            for task in process.tasks:
+                _close(task)
+            asyncio._set_running_loop(None)
+        system.numbers.clear()
+        gc.collect()
+        sys.unraisablehook = hook
+
+
+def _close(task: asyncio.Task[Any]) -> None:
+    """End a task's coroutine, whatever its ``finally`` blocks raise or wait for."""
+    while task.get_coro().cr_frame is not None:
+        with contextlib.suppress(BaseException):
+            task.get_coro().close()
