@@ -12,7 +12,7 @@ import errno
 import logging
 
 from walrusmq.runtime.files import Files
-from walrusmq.segments.commit import StoreCounters
+from walrusmq.segments.counters import StoreCounters
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -64,6 +64,8 @@ async def _seal(partition: Partition) -> SealedSegment:
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
         log.has_final_end = True
         shared.commit.request(log, lambda sync: None)
+    if not log.has_final_end:
+        await shared.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
     if log.segment.is_shared and log.sync_error is not None:
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
     now_ms = shared.clock.now_ms()

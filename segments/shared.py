@@ -12,7 +12,8 @@ from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.commit import CommitThread, StoreCounters
+from walrusmq.segments.commit import CommitThread
+from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.full_disk import RefusedWrites
 from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile

@@ -18,7 +18,7 @@ from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import write_exactly
-from walrusmq.segments.commit import StoreCounters
+from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.partition import SLOW_WRITE_S, Appended, Partition, ValidatedBatch
 

@@ -17,8 +17,9 @@ from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost
 from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.follower_logs import FollowerLogs, StoredCopy
 from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
-from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker, take_marker
+from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, leave_marker, take_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
+from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.producers import (
@@ -85,11 +86,15 @@ class SegmentStore:
         self._removes_until_s = float("inf")
 
     def start(self, *, is_restored: bool = False) -> None:
-        """Scan the data folder, and remove the clean marker, which a restored folder can't trust. Raises OSError."""
+        """Replay the journal, scan the folder, and take the clean marker, which a copy can't trust. Raises OSError."""
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
+        # a clean stop leaves no journal, so one beside the marker was ignored by an earlier release that ran since
+        was_clean = self.files.exists(f"{self.folder}/{MARKER_FILE}") and not is_restored
+        self.shared.commit.journal.start(self._topics_folder, is_outdated=was_clean)
         self._clean_points = take_marker(self.files, self.folder)
-        self._found = set(self.files.listdir(self._topics_folder)) - {SET_ASIDE, *STAMP_FILES, *RUN_FILES}
+        others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
+        self._found = set(self.files.listdir(self._topics_folder)) - others
         self._was_set_aside = set(names_set_aside(self.files, self._topics_folder))
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
         if is_restored:
@@ -123,8 +128,8 @@ class SegmentStore:
             await follower.written()
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
-        await shared.commit.stop()
-        await shared.background.run(partial(_write_ends, self.files, self.folder, *self._ends()))
+        if await shared.commit.stop():
+            await shared.background.run(partial(_write_ends, self.files, self.folder, *self._ends()))
         for partition in self:
             partition.leave()
         for key, _ in self.followed:
@@ -220,6 +225,7 @@ class SegmentStore:
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Like `folder_of`. A folder that was set aside comes back. Raises OSError."""
         folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
+        self.shared.commit.journal.check_replayed(folder)
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
             self._take_back(name, topic)
@@ -393,6 +399,7 @@ class SegmentStore:
                 self.files.sync_folder(folder)
 
     def _set_aside(self, name: str) -> None:
+        self.shared.commit.journal.sync_folder(f"{self._topics_folder}/{name}")
         path = set_aside(self.files, self._topics_folder, name)
         self._found.discard(name)
         self._was_set_aside.discard(name)

@@ -13,7 +13,7 @@ from walrusmq.metrics import LoopLag, Metrics, catalogue
 from walrusmq.metrics.counters import by_one_label
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.segments.commit import RecentSyncs
+from walrusmq.segments.counters import RecentSyncs
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,15 +7,20 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from threading import Lock
 
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
+from walrusmq.segments.log.journal_files import pack_log_id
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.producers import Snapshot, encode_snapshot
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment
+
+MAX_JOURNALED_BYTES = 128 << 10
+"""If a log has more than this to sync, its own file is synced: writing that much twice would save little."""
 
 
 class OpenLog:
@@ -24,7 +29,9 @@ class OpenLog:
     __slots__ = (
         "_files",
         "_pwrite",
+        "_sync_lock",
         "checkpoint_position",
+        "durable_position",
         "end_offset",
         "file",
         "file_error",
@@ -33,10 +40,12 @@ class OpenLog:
         "has_file",
         "has_final_end",
         "has_leftover",
+        "id",
         "index_files",
         "indexes",
         "is_rewound",
         "position",
+        "recent",
         "segment",
         "started_ms",
         "sync_error",
@@ -52,6 +61,8 @@ class OpenLog:
         self._files = files
         self._pwrite: Callable[[int, Buffer, int], int] = files.pwrite
         self.folder = folder
+        self.id = pack_log_id(folder.topic_id, folder.index, segment.id)
+        """Its name in the journal."""
         self.indexes = SegmentIndexes(segment.first_offset)
         self.index_files = IndexFiles(files, folder, segment.id)
         self.end_offset = segment.first_offset
@@ -61,6 +72,10 @@ class OpenLog:
         self.synced_offset = segment.first_offset
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
+        self.durable_position = 0
+        """How far the commit thread has synced it. `synced_position` follows when the loop hears of that."""
+        self.recent: bytearray | None = None
+        """What `write` has written since the last request for a sync, so that the journal needn't read it back."""
         self.checkpoint_position = 0
         """The position of the last checkpoint, where a recovery starts scanning."""
         self.started_ms = -1
@@ -80,7 +95,8 @@ class OpenLog:
         self.unwritten_producers: Snapshot | None = None
         """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
         self.sync_error: OSError | None = None
-        """Why this file is never synced again: set once, on the commit thread."""
+        """Why this file is never synced again: set once, by the thread that synced it."""
+        self._sync_lock = Lock()
 
     def resume(self, point: RecoveryPoint) -> None:
         """Resume at `point`, up to which the log was synced."""
@@ -128,6 +144,12 @@ class OpenLog:
         except OSError:
             self.undo_write()
             raise
+        recent = self.recent
+        if recent is not None:
+            if len(recent) + len(batch) <= MAX_JOURNALED_BYTES:
+                recent += batch
+            else:
+                self.recent = None
 
     def open_for_write(self) -> OpenFile:
         """Create or open the file, and remove any bytes past the end. Raises OSError."""
@@ -143,7 +165,7 @@ class OpenLog:
 
     def undo_write(self) -> None:
         """Remove whatever a failed write has left past the end."""
-        self.has_leftover = True
+        self.has_leftover, self.recent = True, None
         with suppress(OSError):  # the next write retries this, and doesn't proceed until it succeeds
             self.cut_leftover()
 
@@ -156,6 +178,19 @@ class OpenLog:
             indexes.max_timestamp = max_timestamp
         self.position = position + size
         self.end_offset = offset + entries
+
+    def sync(self, fd: int) -> None:
+        """On a thread: sync the file, unless a sync has failed before. Raises OSError, and sets `sync_error`.
+
+        The kernel may report a failure only once, so two threads must not sync it at the same time.
+        """
+        with self._sync_lock:
+            if self.sync_error is None:
+                try:
+                    self._files.fdatasync(fd)
+                except OSError as error:
+                    self.sync_error = error
+                    raise
 
     def synced_to(self, end_offset: int, position: int, max_timestamp: int) -> None:
         """Record that the log is on disk up to here, along with the names of its file and folder."""

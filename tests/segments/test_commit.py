@@ -15,7 +15,8 @@ from support.segment_stores import TOPIC_ID, batch
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments import commit
-from walrusmq.segments.commit import Acknowledgements, CommitThread, LogSync, StoreCounters
+from walrusmq.segments.commit import Acknowledgements, CommitThread, LogSync
+from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder

@@ -127,12 +127,14 @@ class _History:
 
     async def _step(self, model: _Model) -> None:
         partition = self.partitions[model.index]
-        match self.chance.choice(["append"] * 6 + ["wait", "wait", "roll", "trim", "full", "broken sync"]):
+        match self.chance.choice(["append"] * 6 + ["wait", "wait", "roll", "trim", "full", "broken sync", "flush"]):
             case "append":
                 self._append(model, partition)
             case "wait":
                 await asyncio.sleep(0.001)
                 await self.store.background.run(lambda: None)
+            case "flush":
+                self.store.shared.commit._flush()
             case "roll" if partition.log_end_offset > partition.log.segment.first_offset:
                 await self._roll(model, partition)
             case "trim" if model.acknowledged:

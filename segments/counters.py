@@ -1,0 +1,78 @@
+"""What a store counts of its writes and syncs, in plain numbers that the metrics read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from walrusmq.runtime.clock import perf_counter
+
+MAX_RECENT_SYNCS = 256
+"""How many syncs are counted together. Counting each one separately would add 3% to a lone Produce request."""
+
+
+class RecentSyncs:
+    """The duration and the entries of each sync that isn't counted yet. Used on the event loop."""
+
+    __slots__ = ("_count", "entries", "seconds")
+
+    def __init__(self, count: Callable[[list[float], list[int]], None]) -> None:
+        self._count = count
+        self.seconds: list[float] = []
+        self.entries: list[int] = []
+
+    def add(self, seconds: float, entries: int) -> None:
+        self.seconds.append(seconds)
+        self.entries.append(max(0, entries))
+        if len(self.seconds) >= MAX_RECENT_SYNCS:
+            self.flush()
+
+    def flush(self) -> None:
+        """Count them now."""
+        self._count(self.seconds, self.entries)
+        self.seconds, self.entries = [], []
+
+
+class StoreCounters:
+    """Counts since the start."""
+
+    __slots__ = (
+        "failed_syncs",
+        "failed_writes",
+        "recent_syncs",
+        "slow_writes",
+        "sync_began_at",
+        "sync_seconds",
+        "syncs",
+    )
+
+    def __init__(self) -> None:
+        self.syncs = 0
+        """Calls of fdatasync that the commit thread makes for batches, in their logs or in the journal."""
+        self.sync_seconds = 0.0
+        """Time spent in them, including folder syncs."""
+        self.sync_began_at = 0.0
+        """When the running sync began; 0 if there is none."""
+        self.recent_syncs: RecentSyncs | None = None
+        """Set by whoever wants to know about each sync."""
+        self.failed_syncs = 0
+        self.failed_writes = 0
+        self.slow_writes = 0
+        """Writes of batches that took longer than SLOW_WRITE_S, whether on the event loop or on the thread."""
+
+    def begin_sync(self) -> float:
+        """On a thread: a sync begins. Returns what `end_sync` needs."""
+        started = self.sync_began_at = perf_counter()
+        return started
+
+    def end_sync(self, started: float) -> float:
+        """Count the sync, and return how long it took."""
+        seconds = perf_counter() - started
+        self.sync_began_at = 0.0
+        self.sync_seconds += seconds
+        self.syncs += 1
+        return seconds
+
+    def synced_s(self) -> float:
+        """The time spent in syncs so far, including one that is still running."""
+        finished_s, began_at = self.sync_seconds, self.sync_began_at
+        return finished_s + (perf_counter() - began_at if began_at else 0.0)

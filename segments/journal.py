@@ -1,0 +1,277 @@
+"""The journal: one sync makes small appends to any number of logs durable.
+
+Batches are always written to their logs, and read from there. The journal holds a second copy until the log's own file
+is synced. Its two files take turns: while one gets the new entries, `flush` syncs the logs of the other and clears it.
+A start replays what a crash left, before anything else reads a log.
+
+The journal only saves time. If it is full, or the disk refuses it, the commit thread syncs each file instead.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+from threading import Lock
+from typing import TypeVar
+
+from walrusmq.runtime.files import Buffer, Files
+from walrusmq.segments.log.journal_files import (
+    BATCHES,
+    CREATED,
+    ENTRY_BYTES,
+    JOURNAL_FILES,
+    SYNCED,
+    JournaledLog,
+    JournalFile,
+    journaled_logs,
+    load_journal,
+    pack_entry,
+)
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import PartitionFolder
+
+logger = logging.getLogger("walrusmq.segments")
+
+T = TypeVar("T")
+
+MAX_FILE_BYTES = 32 << 20
+"""The limit on the batches in each of the two files, and so on the time of a replay."""
+FLUSH_BYTES = 24 << 20
+"""A flush is due at this size. It syncs each busy log once, so a smaller journal would cost more syncs."""
+MIN_FREE_BYTES = 128 << 20
+"""With less free space, the journal doesn't grow, and a flush gives its space back to the logs."""
+MAX_SYNC_THREADS = 32
+"""Many files are synced on up to this many threads, because concurrent syncs share the disk's flushes."""
+LOGS_PER_SYNC_THREAD = 16
+
+Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
+"""A log, a position, the bytes from there on, and the folders that the log's name depends on."""
+
+
+class Journal:
+    """Used by the commit thread and by the thread that flushes. The event loop never takes its lock."""
+
+    def __init__(self, files: Files, sync_failed: Callable[[OpenLog], None]) -> None:
+        self._files = files
+        self._sync_failed = sync_failed
+        self._folder = ""
+        self._lock = Lock()
+        """Held while the journal's files are used. A flush syncs the logs without it."""
+        self._turns: list[JournalFile] = []
+        """The older file, and the one that gets new entries."""
+        self._logs: dict[JournalFile, set[OpenLog]] = {}
+        """The logs whose entries a replay would apply."""
+        self._folders: dict[OpenLog, tuple[str, ...]] = {}
+        """The folder syncs that the journal stands in for."""
+        self._is_failing = False
+        self.has_files = False
+        """Whether it has been written since the start."""
+        self.is_in_use = False
+        """Whether it takes entries: after `start`, unless it has to keep those of the last run."""
+        self._unreplayed: dict[str, OSError] = {}
+        """The partitions' folders whose logs may lack acknowledged batches, and why."""
+
+    def start(self, topics_folder: str, *, is_outdated: bool = False) -> None:
+        """Replay what the last run left, unless the logs have been used since. Raises OSError."""
+        self._folder = topics_folder
+        self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
+        self._logs = {file: set() for file in self._turns}
+        found = load_journal(self._turns)
+        replayed: set[bytes] = set()
+        if found and not is_outdated:
+            in_parallel(lambda log: self._replay(log, replayed), list(found.values()))
+            logger.info("replayed the journal after an unclean stop: %d logs", len(replayed))
+        if self._unreplayed:
+            try:
+                self._turns[1].append(_synced_entries(sorted(replayed)))
+            finally:
+                self._turns[1].close()
+            return
+        for file in self._turns:  # the older one first: the other may make some of its entries void
+            file.remove()
+        self._turns[1].begin(1)
+        self.is_in_use = True
+
+    def _replay(self, log: JournaledLog, replayed: set[bytes]) -> None:
+        try:
+            log.replay(self._files, self._folder)
+        except OSError as error:
+            folder, path = log.place(self._files, self._folder)
+            why = f"the journal has records for {path}, which can't be written: {error}. Fix that, and start again"
+            logger.error("%s", why)
+            self._unreplayed[folder.path] = OSError(error.errno, why)
+        else:
+            replayed.add(log.log_id)
+
+    def check_replayed(self, folder: PartitionFolder) -> None:
+        """Raises OSError if the partition must not be opened, because the replay couldn't write one of its logs."""
+        if (error := self._unreplayed.get(folder.path)) is not None:
+            raise OSError(*error.args)
+
+    def has(self, log: OpenLog) -> bool:
+        """Whether a replay would write to this log."""
+        return self.has_files and any(log in logs for logs in self._logs.values())
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.is_in_use or not any(file.position or logs for file, logs in self._logs.items())
+
+    @property
+    def needs_flush(self) -> bool:
+        """Whether it will soon be full."""
+        return self._turns[1].position >= FLUSH_BYTES
+
+    def has_room(self, batch_bytes: int, logs: int) -> bool:
+        """Whether `append` should be tried."""
+        size, file = batch_bytes + logs * ENTRY_BYTES, self._turns[1]
+        return file.position + size <= MAX_FILE_BYTES and not (file.must_grow_for(size) and self._is_disk_tight())
+
+    def append(self, appended: Iterable[Appended]) -> bool:
+        """Make these bytes durable with one sync. Everything before them must be. Returns False if that failed."""
+        parts: list[Buffer] = []
+        with self._lock:
+            logs, self.has_files = self._logs[self._turns[1]], True
+            for log, position, data, folders in appended:
+                logs.add(log)  # even a frame whose sync fails may be replayed
+                if folders and not (log.has_file and log.folder.is_durable):
+                    self._folders[log] = folders
+                    topic = log.folder.topic.encode()
+                    parts += pack_entry(log.id, CREATED, 0, len(topic)), topic
+                parts += pack_entry(log.id, BATCHES, position, len(data)), data
+            return self._write(b"".join(parts))
+
+    def folders_for(self, log: OpenLog, folders: tuple[str, ...]) -> tuple[str, ...]:
+        """The folders to sync along with a log's file: these, and any that are durable only in the journal."""
+        if not self._folders:
+            return folders
+        if folders or log in self._folders:  # an earlier log of the partition may have made the folder
+            return log.folder.path, self._folder
+        return ()
+
+    def release(self, logs: Iterable[OpenLog]) -> None:
+        """The files of these logs were just synced, or failed to be: no replay may write to them any more."""
+        released = [log for log in logs if self.has(log)]
+        if not released:
+            return
+        with self._lock:
+            try:
+                self._rewrite_failed(released)
+            except OSError as error:
+                logger.error("the journal keeps the records of a log that can't be synced: %s", error)
+                released = [log for log in released if log.sync_error is None]
+            if released and self._write(_synced_entries(log.id for log in released)):
+                for log in released:
+                    self._folders.pop(log, None)
+                for kept in self._logs.values():
+                    kept.difference_update(released)
+
+    def flush(self) -> None:
+        """Sync the logs that have entries in the older file, and clear it. Raises OSError, and can be repeated."""
+        with self._lock:
+            older, newer = self._turns
+            if not (older.position or self._logs[older]):
+                older.begin(newer.number + 1)
+                self._turns = [newer, older]
+                older = newer
+            logs = list(self._logs[older])
+        in_parallel(self._sync_file, logs)
+        with self._lock:
+            self._rewrite_failed(self._logs[older])
+            older.clear()
+            for log in self._logs[older]:
+                self._folders.pop(log, None)
+            self._logs[older] = set()
+            if self._is_disk_tight():
+                older.shrink()
+
+    def sync_folder(self, path: str) -> None:
+        """Sync the logs in a partition's folder before it is moved, since no replay would find them. Raises OSError."""
+        for log in {log for logs in self._logs.values() for log in logs.copy() if log.folder.path == path}:
+            self._sync_file(log)
+
+    def stop(self) -> bool:
+        """Sync all logs and remove the files. Returns False if the next start has to replay them."""
+        try:
+            while not self.is_empty:
+                self.flush()
+            for file in self._turns if self.has_files else ():
+                file.remove()
+        except OSError as error:
+            logger.warning("the journal couldn't be emptied, so the next start replays it: %s", error)
+            return False
+        finally:
+            self.is_in_use = self.has_files = False
+            for file in self._turns:
+                file.close()
+        return not self._unreplayed
+
+    def _write(self, entries: bytes) -> bool:
+        file = self._turns[1]
+        try:
+            file.append(entries)
+        except Exception as error:  # even a bug mustn't end the commit thread
+            if not self._is_failing:
+                logger.warning("%s can't be written, so each log is synced by itself: %s", file.path, error)
+            self._is_failing = True
+            return False
+        self._is_failing = False
+        return True
+
+    def _sync_file(self, log: OpenLog) -> None:
+        """Raises OSError if the sync couldn't be tried. One that fails sets the log's `sync_error`."""
+        if log.sync_error is not None or not self.has(log):
+            return
+        with suppress(FileNotFoundError):  # it was removed on purpose
+            fd = self._files.open(log.file.path)
+            try:
+                log.sync(fd)
+            except OSError as error:
+                logger.error("%s: a sync failed (%s), so the journal's records are written again", log.file.path, error)
+                self._sync_failed(log)
+            finally:
+                self._files.close(fd)
+            for folder in self._folders.get(log, ()):
+                self._files.sync_folder(folder)
+
+    def _rewrite_failed(self, logs: Collection[OpenLog]) -> None:
+        """A failed sync may have dropped acknowledged batches from the page cache: replay them. Raises OSError."""
+        failed = [log for log in logs if log.sync_error is not None and self._files.exists(log.file.path)]
+        if failed:
+            found = journaled_logs(frame for file in self._turns for frame in file.frames())
+            for log in failed:
+                if log.id in found:
+                    found[log.id].replay(self._files, self._folder)
+
+    def _is_disk_tight(self) -> bool:
+        try:
+            return self._files.free_bytes(self._folder) < MIN_FREE_BYTES
+        except OSError:
+            return True
+
+
+def _synced_entries(log_ids: Iterable[bytes]) -> bytes:
+    return b"".join(pack_entry(log_id, SYNCED, 0, 0) for log_id in log_ids)
+
+
+def in_parallel(sync: Callable[[T], None], logs: Sequence[T]) -> None:
+    """Call `sync` for each log, on several threads if there are many. Raises what a call has raised."""
+
+    def sync_each(some: Sequence[T]) -> None:
+        for log in some:
+            sync(log)
+
+    threads = min(len(logs) // LOGS_PER_SYNC_THREAD, MAX_SYNC_THREADS)
+    if threads < 2:
+        sync_each(logs)
+        return
+    from concurrent.futures import ThreadPoolExecutor
+
+    try:
+        with ThreadPoolExecutor(threads, "walrus-syncs") as pool:
+            shares = [pool.submit(sync_each, logs[first::threads]) for first in range(threads)]
+    except RuntimeError:  # no more threads can be started
+        sync_each(logs)
+        return
+    for share in shares:
+        share.result()

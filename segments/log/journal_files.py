@@ -1,0 +1,213 @@
+"""The journal on disk: two files of frames, and the replay that puts their bytes back into the logs.
+
+A frame is what one sync made durable. It holds entries, each about one log. A file is overwritten again and again,
+because a sync is fastest if the file doesn't grow. Each use of a file has a random mark that all its frames repeat, so
+neither an older frame nor the value of a record can pass for the next frame.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from struct import Struct
+from typing import NamedTuple
+
+from walrusmq.protocol.records.crc import crc32c
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_exactly
+from walrusmq.segments.log.partition_folder import LOG, TOPIC_ID_BYTES, PartitionFolder
+
+logger = logging.getLogger("walrusmq.segments")
+
+JOURNAL_FILES = ("journal-0", "journal-1")
+"""They are in the topics folder, so they are copied, restored and wiped along with the logs."""
+GROWTH_BYTES = 256 << 10
+"""A file grows by this many zeros at a time. That delays one sync by about a millisecond."""
+
+BATCHES, CREATED, SYNCED = 1, 2, 3
+"""What an entry says: these bytes are at this position; the file is new, and its topic has this name; or the file
+itself is synced, and its earlier entries are void."""
+
+_KIND = b"WQj1"
+_USE = Struct("<4sQ8s")
+"""The kind of file, the number of this use, and its mark."""
+_FRAME = Struct(f"<{_USE.size}sII")
+"""The use, and the size and checksum of the entries."""
+_LOG_ID = Struct(f"<{TOPIC_ID_BYTES}sIQ")
+_ENTRY = Struct(f"<{_LOG_ID.size}sBQI")
+"""The log, what the entry says, the position, and the size of what follows."""
+
+pack_log_id = _LOG_ID.pack
+"""Names a log by topic id, partition and segment id. A compacted log is never in the journal."""
+pack_entry = _ENTRY.pack
+ENTRY_BYTES = _ENTRY.size
+
+
+class JournalFile:
+    """One of the two files. It is created by its first frame. All calls may raise OSError."""
+
+    def __init__(self, files: Files, path: str) -> None:
+        self._files = files
+        self.path = path
+        self._fd: int | None = None
+        self._use = b""
+        self._is_named = False
+        self.number = 0
+        """The file with the higher number has the later frames."""
+        self.position = 0
+        """Where the next frame goes."""
+        self._size_bytes = 0
+
+    def begin(self, number: int) -> None:
+        """Begin a new use of a file that has no frames."""
+        assert not self.position
+        self.number, self._use = number, _USE.pack(_KIND, number, os.urandom(8))
+
+    def must_grow_for(self, size_bytes: int) -> bool:
+        return self.position + _FRAME.size + size_bytes > self._size_bytes
+
+    def append(self, entries: bytes) -> None:
+        """Write a frame, and sync it. If that fails, the next frame takes its place."""
+        files, position = self._files, self.position
+        if self._fd is None:
+            self._fd = files.open(self.path, create=True)
+        frame = _FRAME.pack(self._use, len(entries), crc32c(entries, crc32c(self._use))) + entries
+        end = position + len(frame)
+        if end > self._size_bytes:
+            frame += bytes(-end % GROWTH_BYTES)
+        write_exactly(files, self._fd, frame, position)
+        files.fdatasync(self._fd)
+        if not self._is_named:
+            files.sync_folder(os.path.dirname(self.path))
+            self._is_named = True
+        self.position, self._size_bytes = end, max(self._size_bytes, position + len(frame))
+
+    def frames(self) -> list[memoryview]:
+        """The entries of each frame, up to the first frame that isn't whole."""
+        data = memoryview(read_whole(self._files, self.path) or b"")
+        first_use, frames, at = data[: _USE.size], [], 0
+        while at + _FRAME.size <= len(data):
+            use, size, checksum = _FRAME.unpack_from(data, at)
+            at += _FRAME.size + size
+            entries = data[at - size : at]
+            if use != first_use or not use.startswith(_KIND) or crc32c(entries, crc32c(use)) != checksum:
+                break
+            frames.append(entries)
+        return frames
+
+    def load(self) -> list[memoryview]:
+        """Like `frames`, for a file of the last run. `append` then continues it."""
+        frames = self.frames()
+        if frames:
+            self._use = bytes(memoryview(frames[0].obj)[: _USE.size])
+            self.number = _USE.unpack(self._use)[1]
+            self.position = sum(_FRAME.size + len(entries) for entries in frames)
+        return frames
+
+    def clear(self) -> None:
+        """Make all frames void, durably."""
+        if self._fd is not None:
+            write_exactly(self._files, self._fd, bytes(_FRAME.size), 0)
+            self._files.fdatasync(self._fd)
+        self.position = 0
+
+    def shrink(self) -> None:
+        """Give back the space of a file that has no frames."""
+        if self._fd is not None:
+            self._size_bytes = 0
+            self._files.ftruncate(self._fd, 0)
+
+    def remove(self) -> None:
+        """Remove the file, durably."""
+        self.close()
+        if self._files.exists(self.path):
+            self._files.unlink(self.path)
+            self._files.sync_folder(os.path.dirname(self.path))
+        self._is_named, self.position, self._size_bytes = False, 0, 0
+
+    def close(self) -> None:
+        fd, self._fd = self._fd, None
+        if fd is not None:
+            self._files.close(fd)
+
+
+class Run(NamedTuple):
+    """Consecutive bytes of a log."""
+
+    position: int
+    data: bytearray
+
+
+@dataclass(slots=True)
+class JournaledLog:
+    """What the journal holds of one log."""
+
+    log_id: bytes
+    topic: str | None = None
+    """Set if the name of the file may not be on disk. Any other missing file was removed on purpose."""
+    runs: list[Run] = field(default_factory=list)
+
+    def place(self, files: Files, topics_folder: str) -> tuple[PartitionFolder, str]:
+        """The log's folder and its path."""
+        topic_id, index, segment_id = _LOG_ID.unpack(self.log_id)
+        folder = PartitionFolder(files, topics_folder, self.topic or "", topic_id, index)
+        return folder, folder.file(segment_id, LOG)
+
+    def replay(self, files: Files, topics_folder: str) -> None:
+        """Write the bytes to the log and sync it, along with its name. Raises OSError.
+
+        Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache.
+        """
+        folder, path = self.place(files, topics_folder)
+        if self.topic is not None:
+            folder.create(path)
+        elif not files.exists(path):
+            return
+        fd = files.open(path)
+        try:
+            for position, data in self.runs:
+                if position > files.size(fd):  # a backup may have copied the log long before the journal
+                    logger.warning("%s ends before byte %d, where the journal continues it", path, position)
+                    break
+                write_exactly(files, fd, data, position)
+            files.fdatasync(fd)
+        finally:
+            files.close(fd)
+        if self.topic is not None:
+            files.sync_folder(folder.path)
+            files.sync_folder(topics_folder)
+
+
+def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
+    """What these frames hold, by log id. The oldest frame comes first."""
+    logs: dict[bytes, JournaledLog] = {}
+    for log_id, kind, position, data in _entries(frames):
+        if kind == SYNCED:
+            logs.pop(log_id, None)
+            continue
+        log = logs.get(log_id) or logs.setdefault(log_id, JournaledLog(log_id))
+        if kind == CREATED:
+            log.topic = str(data, errors="replace")
+        elif log.runs and log.runs[-1].position + len(log.runs[-1].data) == position:
+            log.runs[-1].data.extend(data)
+        else:
+            log.runs.append(Run(position, bytearray(data)))
+    return logs
+
+
+def load_journal(journal_files: list[JournalFile]) -> dict[bytes, JournaledLog]:
+    """Load the files of the last run, and sort them with the older one first. Raises OSError."""
+    frames = {file: file.load() for file in journal_files}
+    journal_files.sort(key=lambda file: file.number)
+    return journaled_logs(frame for file in journal_files for frame in frames[file])
+
+
+def _entries(frames: Iterable[memoryview]) -> Iterator[tuple[bytes, int, int, memoryview]]:
+    for entries in frames:
+        at = 0
+        while at < len(entries):
+            log_id, kind, position, size = _ENTRY.unpack_from(entries, at)
+            at += ENTRY_BYTES + size
+            yield log_id, kind, position, entries[at - size : at]
