@@ -1,12 +1,13 @@
 """This node's records: partitions as chains of segments. `SegmentStore` in ``store`` has those of one data folder.
 
 - Appending: ``append_queue`` is the entry point. ``preparation`` unpacks, ``partition`` checks the ``lease`` and
-  writes, and ``commit`` syncs. ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
+  writes, and ``commit`` runs ``sync_rounds``, in which many partitions share a sync of the ``journal``.
+  ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
 - Following: ``follower_logs`` has a ``follower_log`` for each open segment of another leader. ``offers`` has the next.
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
   its ``segment`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
   nodes, ``local_segments`` and ``copied_files``. At startup, ``folder_use`` notices a restore by the ``stamps``.
-- Below all that: each segment's ``log``, the ``log_config``, and the ``shared`` files and threads.
+- Below all that: each segment's ``log``, the ``log_config``, the ``counters``, and the ``shared`` files and threads.
   Obsolete files go to ``removals``, and ``missing_codecs`` says what to install.
 """

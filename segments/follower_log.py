@@ -113,15 +113,18 @@ class FollowerLog:
     async def finish(self, size_bytes: int) -> None:
         """Make the log ready to be sealed at this size, which it has reached. Raises KafkaStorageError."""
         log = self.log
+        log.has_final_end = True
         if log.synced_position < size_bytes:
             self.sync_soon()
             if log.segment.is_synced or self.config.effective_durability is not Durability.NEVER:
                 synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
                 self._synced.add(size_bytes, settles(synced))
-                if (error := await synced) is not None:
-                    raise KafkaStorageError(str(error))
-        if log.sync_error is not None:
-            raise KafkaStorageError(f"a sync of {self} has failed: {log.sync_error}")
+                if (failure := await synced) is not None:
+                    raise KafkaStorageError(str(failure))
+        error = log.sync_error if log.synced_position < size_bytes else await self._shared.commit.sync_file(log)
+        if error is not None:
+            self.sync_soon()  # it reports a failure that happened after the journal's acknowledgement
+            raise KafkaStorageError(f"a sync of {self} has failed: {error}")
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
             blocks = log.index_files.take(log.indexes, size_bytes, log.end_offset)
             self._shared.background.start(f"writing the indexes of {self}", partial(log.index_files.write, blocks))

@@ -67,6 +67,7 @@ async def _seal(partition: Partition) -> SealedSegment:
     if not log.has_final_end:
         await shared.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
     if log.segment.is_shared and log.sync_error is not None:
+        partition.sync_soon()  # it reports the failure, which may have happened after the journal's acknowledgement
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
     now_ms = shared.clock.now_ms()
     if log.is_rewound:

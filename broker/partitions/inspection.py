@@ -10,9 +10,12 @@ from typing import NamedTuple
 
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.folder_use import TOPICS_FOLDER
 from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
 from walrusmq.segments.log.index_files import Columns, decode_blocks
 from walrusmq.segments.log.indexes import SegmentIndexes
+from walrusmq.segments.log.journal_files import JOURNAL_FILES, JournalFile, load_journal
 from walrusmq.segments.log.partition_folder import INDEX, LOG, TIMES, TOPIC_NAME_FILE, parse_folder_name
 from walrusmq.segments.segment import NO_TIMESTAMP
 
@@ -43,6 +46,24 @@ class IndexEntry(NamedTuple):
 def logs_in(folder: Path) -> list[Path]:
     """The logs of all segments in a data folder, or in any folder inside one."""
     return sorted(path for path in folder.rglob(f"*.{LOG}") if parse_folder_name(path.absolute().parent.name))
+
+
+class _ReadOnlyFiles(OsFiles):
+    def open(self, path: str, /, *, create: bool = False) -> int:
+        return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+
+
+def logs_behind_journal(path: Path) -> list[Path]:
+    """The logs at or below ``path`` that lack records which the next start takes from the journal. Raises OSError."""
+    files, path = _ReadOnlyFiles(), path.absolute()
+    behind = []
+    for topics in (path / TOPICS_FOLDER, path, *path.parents[:2]):
+        if any((topics / name).is_file() for name in JOURNAL_FILES):
+            for log in load_journal([JournalFile(files, str(topics / name)) for name in JOURNAL_FILES]).values():
+                log_path = Path(log.place(files, str(topics))[1])
+                if log_path.is_relative_to(path) and not log.is_in_log(files, str(topics)):
+                    behind.append(log_path)
+    return sorted(behind)
 
 
 class Inspection:

@@ -3,6 +3,7 @@
 - The log: ``open_log`` is written, ``sealed_log`` is only read, and ``log_walk`` finds batches in either.
 - Beside it: ``indexes`` in ``index_files``, and ``producers`` in ``producer_files``. The producer state detects
   duplicate batches and gaps.
-- After a crash, ``recovery`` scans from the last ``checkpoint``. Any ``damage`` is ``set_aside``.
+- After a crash, the ``journal_files`` are replayed, and ``recovery`` scans from the last ``checkpoint``.
+  Any ``damage`` is ``set_aside``.
 - ``partition_folder`` names the files, ``handles`` keeps them open, and ``small_files`` are written whole.
 """

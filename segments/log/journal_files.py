@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_exactly
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly
 from walrusmq.segments.log.partition_folder import LOG, TOPIC_ID_BYTES, PartitionFolder
 
 logger = logging.getLogger("walrusmq.segments")
@@ -154,6 +154,17 @@ class JournaledLog:
         topic_id, index, segment_id = _LOG_ID.unpack(self.log_id)
         folder = PartitionFolder(files, topics_folder, self.topic or "", topic_id, index)
         return folder, folder.file(segment_id, LOG)
+
+    def is_in_log(self, files: Files, topics_folder: str) -> bool:
+        """Whether a replay would change nothing. Raises OSError."""
+        try:
+            fd = files.open(self.place(files, topics_folder)[1])
+        except FileNotFoundError:
+            return self.topic is None
+        try:
+            return all(read_exactly(files, fd, len(data), position) == data for position, data in self.runs)
+        finally:
+            files.close(fd)
 
     def replay(self, files: Files, topics_folder: str) -> None:
         """Write the bytes to the log and sync it, along with its name. Raises OSError.

@@ -91,7 +91,7 @@ class OpenLog:
         self.is_rewound = False
         """Whether a sync has failed, and the log was rewound to the last successful one."""
         self.has_final_end = False
-        """Whether it is being sealed without waiting for a sync. A sync that fails now can't rewind it."""
+        """Whether it is being sealed where it ends. A sync now skips the journal, and can't rewind it."""
         self.unwritten_producers: Snapshot | None = None
         """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
         self.sync_error: OSError | None = None

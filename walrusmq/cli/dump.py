@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_in
+from walrusmq.broker.partitions.inspection import Batch, Damage, Inspection, logs_behind_journal, logs_in
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, command, count, json_option
 from walrusmq.cli.paths import TypedPath
@@ -42,6 +42,8 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     """
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records
+    for path in paths:
+        _note_journal(path)
     logs = [log for path in paths for log in _logs(path)]
     for log in logs:
         if len(logs) > 1 and not is_brief and not as_json:
@@ -65,6 +67,19 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
     return 0 if is_intact else FAILED
 
 
+def _note_journal(path: Path) -> None:
+    """After a power loss, a log may look short or damaged although nothing is lost."""
+    try:
+        notes = [
+            f"{log} lacks records that the journal has: start the node to put them back"
+            for log in logs_behind_journal(path)
+        ]
+    except OSError as error:
+        notes = [f"the journal may have more records, but can't be compared with the logs: {error}"]
+    for note in notes:
+        click.echo(printable(note), err=True)
+
+
 def _logs(path: Path) -> list[Path]:
     if path.is_dir():
         if logs := logs_in(path):
@@ -72,6 +87,8 @@ def _logs(path: Path) -> list[Path]:
         raise Failed(f"there are no segments in {path}")
     if path.absolute().parent.name == "metadata":
         raise Failed(f"{path} belongs to the metadata log: segments are in the folder topics")
+    if path.name.startswith("journal-") and path.absolute().parent.name == "topics":
+        raise Failed(f"{path} belongs to the journal: segments are in the folders beside it")
     if not path.is_file():
         raise Failed(f"{path} isn't a regular file")
     return [path.with_suffix(".log") if path.suffix in (".index", ".times", ".producers", ".checkpoint") else path]
