@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from support.embedded import Wire, batch_of, create_topic, running_node
 from support.embedded_clusters import put, roll
+from support.journaled import Journaled
 
 from walrusmq.cli import main
 
@@ -111,3 +112,18 @@ def test_other_paths_get_an_explanation(written: Path, capsys: Captured) -> None
     ):
         assert main(["dump", str(path)]) == 1
         assert why in capsys.readouterr().err
+
+
+async def test_after_a_power_loss_it_names_the_logs_that_the_journal_will_complete(tmp_path, capsys):
+    node = Journaled(tmp_path).start()
+    await node.write(0)
+    await node.write(0, 1)
+    logs = [node[index].log.file.path for index in (0, 1)]
+    assert main(["dump", str(tmp_path)]) == 0
+    assert capsys.readouterr().err == "", "the logs of a running node have everything"
+    await node.cut_power()
+    for path, behind in ((tmp_path, logs), (tmp_path / "topics", logs), (logs[0], logs[:1])):
+        assert main(["dump", str(path)]) == 0
+        assert [line.split(" lacks records")[0] for line in capsys.readouterr().err.splitlines()] == behind
+    assert main(["dump", str(tmp_path / "topics/journal-1")]) == 1
+    assert "belongs to the journal" in capsys.readouterr().err

@@ -12,10 +12,15 @@ from support.journaled import Journaled
 from support.segment_stores import TOPIC_ID, acknowledged, append, removals_done
 from support.waiting import until
 
+from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.runtime.whole_files import read_file
 from walrusmq.segments import commit, journal
 from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
 
 
@@ -177,7 +182,7 @@ async def test_a_failed_sync_of_a_log_loses_nothing_that_the_journal_has_acknowl
 async def test_a_batch_that_the_disk_refused_is_not_replayed(node):
     await node.write(0, 1)
     node.disk.fail("pwrite", errno.ENOSPC, path=".log")
-    with pytest.raises(Exception, match="none of the batch was stored"):
+    with pytest.raises(KafkaStorageError, match="none of the batch was stored"):
         await node.write(0)
     await node.write(0, 1)
     await survives_a_power_loss(node)
@@ -322,3 +327,48 @@ async def test_frames_of_an_earlier_use_of_a_file_are_not_replayed(node):
     path.write_bytes(changed := bytes(path.stat().st_size))
     node.start()
     assert path.read_bytes() == changed
+
+
+async def follow(node, *indexes):
+    """Followers that have acknowledged two batches each, and their bytes."""
+    node.store.node_id = 2
+    segment = OpenSegment(1, 1, 0, 0, (1, 2), is_synced=True)
+    followers = [node.store.follow("t", (TOPIC_ID, index), segment, LogConfig()) for index in indexes]
+    batches = [encode_batch([Record(offset, 0, None, b"value")], base_offset=offset) for offset in range(2)]
+    for data in batches:
+        with node.disk.held("fdatasync"):
+            for follower in followers:
+                follower.take(follower.taken_position, data)
+            for follower in followers:
+                await follower.written()
+        syncs(node)
+        await until(lambda: all(follower.is_stored for follower in followers))
+    return followers, b"".join(batches)
+
+
+async def test_followers_share_the_journal_and_keep_what_they_acknowledged(node):
+    followers, whole = await follow(node, *range(5))
+    assert all(node.store.shared.commit.journal.has(follower.log) for follower in followers)
+    await survives_a_power_loss(node)
+    assert [read_file(node.disk, follower.log.file.path) for follower in followers] == [whole] * 5
+
+
+async def test_a_follower_confirms_a_segment_only_once_its_own_file_is_synced(node):
+    (follower, _), whole = await follow(node, 0, 1)
+    await follower.finish(len(whole))
+    assert not node.store.shared.commit.journal.has(follower.log)
+    await node.cut_power()
+    for path in node.folder.glob("topics/journal-*"):
+        path.unlink()
+    assert read_file(node.disk, follower.log.file.path) == whole
+
+
+async def test_a_follower_reports_a_sync_that_fails_after_the_journal_has_acknowledged(node):
+    (follower, _), whole = await follow(node, 0, 1)
+    reports = []
+    follower.on_failed_sync = lambda: reports.append("failed")
+    node.disk.fail("fdatasync", path=follower.log.file.path)
+    await node.flush()
+    with pytest.raises(KafkaStorageError, match="has failed"):
+        await follower.finish(len(whole))
+    await until(lambda: reports)
