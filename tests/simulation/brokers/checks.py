@@ -235,7 +235,7 @@ class Checks:
 
     def lost_power(self, machine: Machine) -> None:
         """That counts as a loss only if unsynced records are acknowledged."""
-        for path, file in machine.disk.files(TOPICS):
+        for _, file in machine.disk.files(TOPICS):
             for record in self.records.found_in(file.stable):
                 record.synced.add(machine.number)
         if self._world.plan.fsync != "batch":
