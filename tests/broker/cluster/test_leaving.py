@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.copied_topic import copied_topic
 from support.embedded import Wire, create_topic
 from support.embedded_clusters import leading, others, put, roll, three_nodes
 from support.reading import read_compacted
@@ -41,6 +42,23 @@ async def test_a_dead_nodes_records_are_given_up_only_on_request_and_after_its_l
         assert await put([one, two], "t", b"new") > last_offset
         async with await Wire.to(leading([one, two], "t")) as wire:
             assert [record.value for record in await read_compacted(wire, "t", max_wait_ms=500)] == [b"on 2", b"new"]
+
+
+async def test_a_partition_that_waits_for_its_only_witness_goes_on_once_that_is_given_up(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path, lease_ms=2000) as nodes:
+        await nodes.create(3, 2, retention_ms="-1")
+        await nodes.put(b"old")
+        await nodes.kill(2, 3)
+        (tmp_path / "2/topics/run").unlink()
+        await nodes.start(2)
+        await until(lambda: nodes[2].log.leader in nodes and not nodes[2].image.is_live(3))
+        code, message = await nodes[1].cluster.remove_node(3)
+        assert (code, "t-0 (offsets 0 and later)" in message) == (ErrorCode.POLICY_VIOLATION, True)
+        await until(lambda: any(others(node).controller.has_no_lease(3) for node in nodes.values()))
+        assert await nodes[1].cluster.remove_node(3, loses_records=True) == (ErrorCode.NONE, "")
+        await nodes.has_members(1, 2)
+        assert await nodes.put(b"new") > 1
+        assert list((await nodes.read()).values()) == [b"old", b"new"]
 
 
 async def test_a_live_node_stays_once_nobody_asks_for_its_removal(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.broker_process import free_address
+from support.copied_topic import copied_topic
 from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import three_nodes, voters
 from support.image_check import check_image
@@ -89,6 +90,26 @@ async def test_a_survivor_rejoins_with_its_partitions_but_a_lost_node_cannot(tmp
         with pytest.raises(RemovedFromCluster):
             async with running_node(tmp_path / "3", internal_listen=addresses[3]):
                 raise AssertionError("it serves")
+
+
+@pytest.mark.parametrize("members", [(1, 2, 3), (2, 3, 1)], ids=["leader", "follower"])
+async def test_the_survivor_keeps_its_copies(tmp_path: Path, members: tuple[int, ...]) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(*members, retention_ms="-1")
+        await nodes.put(b"sealed")
+        leader = nodes.leader
+        await leader.rollovers.begin(leader.led.get("t", 0), "manual", leader.node_id)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].sealed for node in nodes.values()))
+        await nodes.put(b"open")
+        await nodes.kill(1, 2, 3)
+        with closing(StoppedMember(str(tmp_path / "1"), nodes.disks[1])) as member:
+            loss = member.without([2, 3])
+            assert not loss.stranded
+            member.recover(loss)
+        await nodes.start(1)
+        await nodes.has_members(1)
+        assert await nodes.put(b"new") > 2, "the lost nodes may have gone further"
+        assert list((await nodes.read()).values()) == [b"sealed", b"open", b"new"]
 
 
 async def test_an_impossible_or_unnecessary_recovery_is_refused(tmp_path: Path) -> None:

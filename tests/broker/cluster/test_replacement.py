@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import again, members, put, roll, three_nodes, voters
+from support.embedded_clusters import again, leading, members, put, roll, three_nodes, voters
 from support.image_commands import Applied, register
+from support.sealed_copies import consume
 from support.waiting import until
 
 from walrusmq.broker.cluster import founding
@@ -17,7 +18,23 @@ from walrusmq.broker.cluster.replacement import predecessor
 from walrusmq.broker.metadata.commands import CommandListener
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+
+QUICK = {"replica_rejoin_ms": 0, "auto_leader_rebalance_enable": "false"}
+THREE_COPIES = CreatableTopic(
+    name="t", num_partitions=1, replication_factor=3, configs=[CreatableTopicConfig(name="retention.ms", value="-1")]
+)
+
+
+def is_fully_copied(nodes: list[Node]) -> bool:
+    """Whether every node knows that all of them have each segment."""
+    ids = {node.node_id for node in nodes}
+    topics = [node.image.topics_by_name.get("t") for node in nodes]
+    return all(
+        topic and all(set(each.members) == ids for each in (*topic.partitions[0].sealed, topic.partitions[0].open))
+        for topic in topics
+    )
 
 
 def address_of(node: Node) -> str:
@@ -30,16 +47,28 @@ async def wipe(node: Node) -> None:
 
 
 @pytest.mark.slow
-async def test_all_three_disks_are_lost_in_turn(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async with three_nodes(tmp_path) as first, AsyncExitStack() as stack:
+async def test_all_three_disks_are_lost_in_turn_and_no_record_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with three_nodes(tmp_path, **QUICK) as first, AsyncExitStack() as stack:
         nodes, cluster_id = list(first), first[0].cluster_id
+        async with await Wire.to(nodes[0]) as wire:
+            await wire.ask(CreateTopicsRequest(topics=[THREE_COPIES], timeout_ms=10_000), 7)
+        written: list[bytes] = []
         monkeypatch.setattr(founding, "LOCAL_WAIT_S", 10.0)  # the machine may be busy
         for place, expected in ((2, {1, 2, 4}), (0, {2, 4, 5}), (1, {4, 5, 6})):
             join = {"join": address_of(nodes[0])} if place else {}  # the founder has none
+            await until(lambda: is_fully_copied(nodes))
+            written.append(b"before %d" % place)
+            await put(nodes, "t", written[-1])
             await wipe(nodes[place])
-            nodes[place] = node = await stack.enter_async_context(again(nodes[place], node_id=place + 1, **join))
+            nodes[place] = node = await stack.enter_async_context(
+                again(nodes[place], node_id=place + 1, **QUICK, **join)
+            )
             await until(lambda: all(voters(each) == members(each) == expected for each in nodes))  # noqa: B023
             assert (node.cluster_id, set(node.image.nodes)) == (cluster_id, expected)
+        await until(lambda: is_fully_copied(nodes))
+        assert await consume(leading(nodes, "t"), len(written)) == written
         await nodes[0].stop()
         async with again(nodes[0], node_id=1) as restarted:
             assert restarted.node_id == 5

@@ -19,6 +19,7 @@ node = st.sampled_from(NODES)
 happening = st.one_of(
     st.tuples(st.just("wait"), st.integers(50, 1500)),
     st.tuples(st.just("lose patience"), node),
+    st.tuples(st.just("suspect"), node),
     st.tuples(st.just("propose"), node),
     st.tuples(st.just("cut"), node, node),
     st.tuples(st.just("heal")),
@@ -69,6 +70,8 @@ class Schedule:
             match what:
                 case "lose patience":
                     world.lose_patience(node_id)
+                case "suspect":
+                    core.leader_has_crashed(core.leader, world.now_s)
                 case "propose":
                     self.count += 1
                     core.propose(f"c{self.count}".encode())
