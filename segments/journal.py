@@ -269,9 +269,6 @@ def in_parallel(sync: Callable[[T], None], logs: Sequence[T]) -> None:
 
     try:
         with ThreadPoolExecutor(threads, "walrus-syncs") as pool:
-            shares = [pool.submit(sync_each, logs[first::threads]) for first in range(threads)]
+            list(pool.map(sync_each, (logs[first::threads] for first in range(threads))))
     except RuntimeError:  # no more threads can be started
         sync_each(logs)
-        return
-    for share in shares:
-        share.result()

@@ -107,6 +107,7 @@ def _replacements() -> list[tuple[object, object]]:
         (socket, _like(socket, socket=tcp.Socket, create_connection=None, getaddrinfo=None)),
         (threading, SimpleNamespace(Thread=threads.Thread)),
         (threading.Thread, threads.Thread),
+        (threading.Lock, threads.Lock),
         (queue.SimpleQueue, threads.Queue),
         (concurrent.futures.ThreadPoolExecutor, threads.Executor),
     ]
@@ -144,6 +145,8 @@ def _economise() -> None:
     from walrusmq.consensus.raft.config import RaftConfig
     from walrusmq.consensus.transport.limits import TransportTimes
     from walrusmq.metrics import loop_lag
+    from walrusmq.segments import commit, journal
+    from walrusmq.segments.log import journal_files
 
     heartbeats.HEARTBEAT_S = 0.3
     RaftConfig.__init__.__kwdefaults__["heartbeat_s"] = 0.2
@@ -151,5 +154,6 @@ def _economise() -> None:
     scrubber.PAUSE_BYTES = 6 << 20
     loop_lag.TICK_SECONDS = 60.0
     reserve.RESERVE_BYTES = 2 * reserve.BLOCK_BYTES
+    journal_files.GROWTH_BYTES, journal.FLUSH_BYTES, journal.MAX_FILE_BYTES, commit.FLUSH_S = 1024, 3072, 4096, 2.0
     request_memory.RECEIVE_BUFFER_BYTES = 1 << 16
     TransportTimes.__init__.__kwdefaults__["check_ms"] = 200

@@ -98,6 +98,20 @@ class Queue:
         return not self._items
 
 
+class Lock:
+    """Like ``threading.Lock``, for threads."""
+
+    def __init__(self) -> None:
+        self._token = Queue()
+        self._token.put(None)
+
+    def __enter__(self) -> None:
+        self._token.get()
+
+    def __exit__(self, *_: object) -> None:
+        self._token.put(None)
+
+
 class Executor:
     """Like ``ThreadPoolExecutor``."""
 
