@@ -7,7 +7,8 @@
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records
   its ``segment`` (``unrecorded`` finds any that it lacks). Then: ``compaction`` with ``compacted_files``, and for other
-  nodes, ``local_segments`` and ``copied_files``. At startup, ``folder_use`` notices a restore by the ``stamps``.
+  nodes, ``local_segments`` and ``copied_files``. A ``clean_stop`` spares the next start its scans. At startup,
+  ``folder_use`` notices a restore by the ``stamps``.
 - Below all that: each segment's ``log``, the ``log_config``, the ``counters``, and the ``shared`` files and threads.
   Obsolete files go to ``removals``, and ``missing_codecs`` says what to install.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import logging
 from collections.abc import Container, Iterator, Sequence
 from functools import partial
@@ -13,12 +12,12 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
+from walrusmq.segments.clean_stop import CleanStop
 from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
 from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.follower_logs import FollowerLogs, StoredCopy
 from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
-from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, leave_marker, take_marker
-from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
+from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, take_marker
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
@@ -27,7 +26,6 @@ from walrusmq.segments.log.producers import (
     Producers,
     ProducerTotals,
     decode_snapshot,
-    encode_snapshot,
 )
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.sealed_log import SealedLog
@@ -81,6 +79,7 @@ class SegmentStore:
         self._has_lost_power = True
         self.is_restored = False
         self._found: set[str] = set()
+        self._found_after_crash: set[str] = set()
         self._was_set_aside: set[str] = set()
         self._clean_points: Points = {}
         self._removes_until_s = float("inf")
@@ -95,6 +94,7 @@ class SegmentStore:
         self._clean_points = take_marker(self.files, self.folder)
         others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
         self._found = set(self.files.listdir(self._topics_folder)) - others
+        self._found_after_crash = set() if was_clean else set(self._found)
         self._was_set_aside = set(names_set_aside(self.files, self._topics_folder))
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
         if is_restored:
@@ -129,7 +129,7 @@ class SegmentStore:
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
         if await shared.commit.stop():
-            await shared.background.run(partial(_write_ends, self.files, self.folder, *self._ends()))
+            await self._leave_marker()
         for partition in self:
             partition.leave()
         for key, _ in self.followed:
@@ -137,19 +137,15 @@ class SegmentStore:
         self.held.close()
         await shared.stop()
 
-    def _ends(self) -> tuple[list[tuple[IndexFiles, IndexBlocks]], Points]:
-        """The index blocks still to write, and the end of each open segment whose end is certain."""
-        points: Points = {}
-        blocks = []
-        logs = [(key, each.log, each.producers, each.unloaded) for key, each in self._partitions.items()]
-        logs += [(key, each.log, each.producers, None) for key, each in self.followed]
-        for key, log, producers, unloaded in logs:
-            point = unloaded or _final_point(log, producers, self.shared.clock.now_ms())
-            if point is not None:
-                points[key] = point
-                if unloaded is None and log.index_files.are_behind(log.position):
-                    blocks.append((log.index_files, log.index_files.take(log.indexes, log.position, log.end_offset)))
-        return blocks, points
+    async def _leave_marker(self) -> None:
+        stop, unopened = CleanStop(self.shared.clock.now_ms()), self._found_after_crash & self._found
+        for key, partition in self._partitions.items():
+            stop.add(key, partition.log, partition.producers, partition.unloaded)
+        for key, follower in self.followed:
+            stop.add(key, follower.log, follower.producers)
+        keys = [key for key in map(parse_folder_name, sorted(unopened)) if key and key not in self._partitions]
+        folders = [self.folder_of("", *key) for key in keys]
+        await self.background.run(partial(stop.write, self.files, self.folder, folders))
 
     def __iter__(self) -> Iterator[Partition]:
         return iter(self._partitions.values())
@@ -460,25 +456,3 @@ class SegmentStore:
                 recovery,
             )
         return recovery
-
-
-def _final_point(log: OpenLog, producers: Producers, now_ms: int) -> RecoveryPoint | None:
-    """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
-    if log.sync_error or log.is_rewound or log.synced_offset != log.end_offset or not log.folder.is_durable:
-        return None
-    try:
-        if log.has_leftover:
-            log.cut_leftover()
-    except OSError as error:
-        logger.warning("%s couldn't be truncated to its end: %s", log.file.path, error)
-        return None
-    return dataclasses.replace(log.end_point(), producers=encode_snapshot(producers.snapshot(now_ms)))
-
-
-def _write_ends(files: Files, folder: str, blocks: list[tuple[IndexFiles, IndexBlocks]], points: Points) -> None:
-    try:
-        for index_files, block in blocks:
-            index_files.write(block)
-        leave_marker(files, folder, points)
-    except OSError as error:
-        logger.warning("couldn't record where the logs end, so the next start scans them: %s", error)

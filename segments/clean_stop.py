@@ -1,0 +1,68 @@
+"""The last step of a clean stop: the marker, which says that everything is synced, and where each open log ends."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+from collections.abc import Iterable
+
+from walrusmq.runtime.files import Files
+from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker
+from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.producers import Producers, encode_snapshot
+from walrusmq.segments.segment import PartitionKey
+
+logger = logging.getLogger("walrusmq.segments")
+
+
+class CleanStop:
+    """Gathers the logs on the event loop, once they are synced. `write` runs on the file thread."""
+
+    def __init__(self, now_ms: int) -> None:
+        self._now_ms = now_ms
+        self._points: Points = {}
+        self._blocks: list[tuple[IndexFiles, IndexBlocks]] = []
+
+    def add(self, key: PartitionKey, log: OpenLog, producers: Producers, unloaded: RecoveryPoint | None = None) -> None:
+        """Record where an open log ends, if that is certain. One that was never loaded ends where it did."""
+        point = unloaded or _final_point(log, producers, self._now_ms)
+        if point is not None:
+            self._points[key] = point
+            if unloaded is None and log.index_files.are_behind(log.position):
+                self._blocks.append((log.index_files, log.index_files.take(log.indexes, log.position, log.end_offset)))
+
+    def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:
+        """Leave the marker. The last logs of ``unrecovered`` folders may be unsynced since an earlier crash."""
+        try:
+            for folder in unrecovered:
+                _sync_last_log(files, folder)
+            for index_files, block in self._blocks:
+                index_files.write(block)
+            leave_marker(files, data_folder, self._points)
+        except OSError as error:
+            logger.warning("couldn't record where the logs end, so the next start scans them: %s", error)
+
+
+def _sync_last_log(files: Files, folder: PartitionFolder) -> None:
+    for segment_id, generation in sorted(folder.logs() if files.exists(folder.path) else ())[-1:]:
+        fd = files.open(folder.file(segment_id, LOG, generation))
+        try:
+            files.fdatasync(fd)
+        finally:
+            files.close(fd)
+        folder.sync()
+
+
+def _final_point(log: OpenLog, producers: Producers, now_ms: int) -> RecoveryPoint | None:
+    """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
+    if log.sync_error or log.is_rewound or log.synced_offset != log.end_offset or not log.folder.is_durable:
+        return None
+    try:
+        if log.has_leftover:
+            log.cut_leftover()
+    except OSError as error:
+        logger.warning("%s couldn't be truncated to its end: %s", log.file.path, error)
+        return None
+    return dataclasses.replace(log.end_point(), producers=encode_snapshot(producers.snapshot(now_ms)))
