@@ -150,7 +150,7 @@ class Node:
             self.slicer,
         )
         self.monitoring = Monitoring(
-            self.services, self.lifecycle, partitions.leases, self.listener, self._dispatcher,
+            self.services, self.lifecycle, partitions, self.listener, self._dispatcher,
             coordinator=lambda: self._coordinator, gateway=lambda: self.gateway,
         )  # fmt: skip
         self.log: MetadataLog
@@ -229,6 +229,8 @@ class Node:
         self._opened.callback(self.monitoring.loop_lag.stop)
         for listener in self._listeners:
             await listener.accept()
+        self.monitoring.catching_up.start()
+        self._opened.push_async_callback(self.monitoring.catching_up.stop)
         self.lifecycle.is_serving = True
 
     async def stop(self) -> None:

@@ -46,6 +46,9 @@ NODE_INFO = Metric(
     ("node_id", "cluster_id"),
 )
 READY = Metric("walrus_ready", Kind.GAUGE, "Whether the node serves clients: 1 or 0. /readyz has the reasons.")
+CATCHING_UP = Metric(
+    "walrus_catching_up", Kind.GAUGE, "Whether the node has started, and still waits for its copies: 1 or 0."
+)
 
 REQUESTS = Metric("walrus_requests_total", Kind.COUNTER, "Requests by API.", ("api",))
 REQUEST_ERRORS = Metric(
@@ -137,9 +140,15 @@ SEGMENTS = Metric(
     "Segments in the cluster: open, sealed, or unavailable because their nodes are down.",
     ("state",),
 )
-HELD_SEGMENTS = Metric("walrus_held_segments", Kind.GAUGE, "Open and sealed segments on this node.", ("state",))
-HELD_ENTRIES = Metric("walrus_held_entries", Kind.GAUGE, "Entries in this node's open and sealed segments.", ("state",))
-HELD_BYTES = Metric("walrus_held_bytes", Kind.GAUGE, "Disk used by this node's open and sealed segments.", ("state",))
+HELD_SEGMENTS = Metric(
+    "walrus_held_segments", Kind.GAUGE, "Copies of open and sealed segments on this node.", ("state",)
+)
+HELD_ENTRIES = Metric(
+    "walrus_held_entries", Kind.GAUGE, "Entries in this node's copies of open and sealed segments.", ("state",)
+)
+HELD_BYTES = Metric(
+    "walrus_held_bytes", Kind.GAUGE, "Disk used by this node's copies of open and sealed segments.", ("state",)
+)
 ROLLOVERS = Metric(
     "walrus_segment_rollovers_total",
     Kind.COUNTER,
@@ -156,10 +165,10 @@ LEASE_TRANSITIONS = Metric(
 )
 
 ENTRIES_APPENDED = Metric(
-    "walrus_entries_appended_total", Kind.COUNTER, "Entries (records) appended to this node's segments."
+    "walrus_entries_appended_total", Kind.COUNTER, "Entries (records) appended to the segments that this node leads."
 )
 BYTES_APPENDED = Metric(
-    "walrus_bytes_appended_total", Kind.COUNTER, "Bytes of batches appended to this node's segments."
+    "walrus_bytes_appended_total", Kind.COUNTER, "Bytes of batches appended to the segments that this node leads."
 )
 TOPIC_ENTRIES_APPENDED = Metric(
     "walrus_topic_entries_appended_total", Kind.COUNTER, "Entries that this node appended, by topic.", ("topic",)
@@ -186,9 +195,6 @@ DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk t
 RETENTION_SEGMENTS = Metric(
     "walrus_retention_removed_segments_total", Kind.COUNTER, "Segments that retention removed from partitions led here."
 )
-REPLICATED_BYTES = Metric(
-    "walrus_replicated_bytes_total", Kind.COUNTER, "Bytes of batches that this node has sent to followers."
-)
 RETENTION_BYTES = Metric(
     "walrus_retention_removed_bytes_total", Kind.COUNTER, "Bytes that retention removed from partitions led here."
 )
@@ -198,6 +204,45 @@ COMPACTION_FAILURES = Metric(
     "walrus_compaction_failures_total", Kind.COUNTER, "Failed compactions. The node retries after a minute."
 )
 
+PARTITIONS_WITHOUT_LEADER = Metric(
+    "walrus_partitions_without_leader", Kind.GAUGE, "Partitions in the cluster that have no live leader."
+)
+PARTITIONS_UNDER_MIN_ISR = Metric(
+    "walrus_partitions_under_min_isr",
+    Kind.GAUGE,
+    "Partitions in the cluster with fewer in-sync replicas than min.insync.replicas. They refuse records.",
+)
+PARTITIONS_UNDER_REPLICATED = Metric(
+    "walrus_partitions_under_replicated",
+    Kind.GAUGE,
+    "Partitions in the cluster with fewer in-sync replicas than they should have.",
+)
+SEALED_UNDER_REPLICATED = Metric(
+    "walrus_sealed_segments_under_replicated",
+    Kind.GAUGE,
+    "Sealed segments in the cluster that can be read, but have too few live copies.",
+)
+SEALED_UNREADABLE = Metric(
+    "walrus_sealed_segments_unreadable", Kind.GAUGE, "Sealed segments in the cluster that have no live copy."
+)
+REPAIR_BACKLOG = Metric(
+    "walrus_repair_backlog_bytes", Kind.GAUGE, "The size of the copies that under-replicated sealed segments lack."
+)
+REPLICATED_BYTES = Metric(
+    "walrus_replicated_bytes_total", Kind.COUNTER, "Bytes of batches that this node has sent to followers."
+)
+FOLLOWER_BACKLOG = Metric(
+    "walrus_follower_unacknowledged_bytes",
+    Kind.GAUGE,
+    "Bytes that this node has appended and a follower hasn't acknowledged, by the follower's node id.",
+    ("follower",),
+)
+FOLLOWER_LAG = Metric(
+    "walrus_follower_lag_seconds",
+    Kind.GAUGE,
+    "How long this node has been waiting for a follower's acknowledgement, by the follower's node id.",
+    ("follower",),
+)
 REPAIRED_SEGMENTS = Metric(
     "walrus_repaired_segments_total", Kind.COUNTER, "Copies of sealed segments that this node has completed."
 )

@@ -33,7 +33,7 @@ OLDEST_OFFSET = Metric(
 LEADER = Metric(
     "kafka_topic_partition_leader",
     Kind.GAUGE,
-    "The node that leads a partition now. Missing while that node is down.",
+    "The node that leads a partition now. Missing while it has no leader.",
     _PARTITION,
 )
 LEADER_IS_PREFERRED = Metric(
@@ -42,22 +42,28 @@ LEADER_IS_PREFERRED = Metric(
     "Always 1: leaders change as segments fill up, and none is preferred.",
     _PARTITION,
 )
-REPLICAS = Metric("kafka_topic_partition_replicas", Kind.GAUGE, "Nodes that hold the open segment.", _PARTITION)
+REPLICAS = Metric("kafka_topic_partition_replicas", Kind.GAUGE, "Nodes that should hold the open segment.", _PARTITION)
 IN_SYNC_REPLICAS = Metric(
     "kafka_topic_partition_in_sync_replica", Kind.GAUGE, "Live nodes that hold the open segment.", _PARTITION
 )
 UNDER_REPLICATED = Metric(
     "kafka_topic_partition_under_replicated_partition",
     Kind.GAUGE,
-    "Whether a node that holds the open segment is down: 1 or 0.",
+    "Whether the open segment has fewer live copies than it should: 1 or 0.",
     _PARTITION,
 )
 # Strimzi's dashboard takes these two from Kafka itself, and only sums them up.
 AT_MIN_ISR = Metric(
-    "kafka_cluster_partition_atminisr", Kind.GAUGE, "Partitions of a topic with exactly one live copy.", ("topic",)
+    "kafka_cluster_partition_atminisr",
+    Kind.GAUGE,
+    "Partitions of a topic with exactly min.insync.replicas live copies.",
+    ("topic",),
 )
 UNDER_MIN_ISR = Metric(
-    "kafka_cluster_partition_underminisr", Kind.GAUGE, "Partitions of a topic without a live copy.", ("topic",)
+    "kafka_cluster_partition_underminisr",
+    Kind.GAUGE,
+    "Partitions of a topic with fewer live copies than min.insync.replicas.",
+    ("topic",),
 )
 GROUP_OFFSET = Metric(
     "kafka_consumergroup_current_offset",
@@ -94,11 +100,11 @@ GROUP_GENERATION = Metric(
 TOPIC_SEGMENTS = Metric(
     "walrus_topic_segments",
     Kind.GAUGE,
-    "Segments of a topic: open, sealed, or unavailable because all nodes that hold them are down.",
+    "Segments of a topic: open, sealed, or unavailable because they have no leader or no live copy.",
     _STATE,
 )
-TOPIC_ENTRIES = Metric("walrus_topic_entries", Kind.GAUGE, "Entries in the segments of a topic.", _STATE)
-TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of the segments of a topic.", _STATE)
+TOPIC_ENTRIES = Metric("walrus_topic_entries", Kind.GAUGE, "Entries in the segments of a topic, counted once.", _STATE)
+TOPIC_BYTES = Metric("walrus_topic_size_bytes", Kind.GAUGE, "The size of one copy of a topic's segments.", _STATE)
 LEFT_OUT = Metric(
     "walrus_metrics_left_out",
     Kind.GAUGE,

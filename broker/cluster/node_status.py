@@ -195,6 +195,7 @@ class NodeStatus:
         if registered is not None:
             details.version = registered.software_version
             details.segments_led = self._image.led_counts[node_id]
+            details.rack, details.highest_feature_level = registered.rack or "", registered.highest_feature_level
         if info is not None:
             details.version = info.version
             details.entries, details.size_bytes = info.entries, info.size_bytes

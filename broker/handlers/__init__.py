@@ -5,6 +5,7 @@ The other files support them. ``context`` has what a handler may use.
 - Produce: ``produce_fast_path`` skips decoding. (Duplicate batches are detected in ``segments/log/producers.py``.)
 - Fetch: ``fetch_sessions``; ``fetch_progress`` detects stuck consumers, and ``fetch_errors`` holds errors back.
 - What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
+  ``copy_counts`` finds what lacks copies.
 - ``response_sizes`` limits responses. ``acl_checks`` and ``authorized_operations`` answer for a broker without ACLs.
 """
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any
 
 from walrusmq.broker.handlers.addresses import address_of, controller_for_clients, node_addresses
 from walrusmq.broker.handlers.authorized_operations import CLUSTER_OPERATIONS, NOT_ASKED_FOR
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.copy_counts import count_copies
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, MismatchedEndpointType, UnsupportedEndpointType
 from walrusmq.protocol.messages.describe_cluster import (
+    CopyDetails,
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -17,6 +20,8 @@ from walrusmq.protocol.messages.describe_cluster import (
 
 BROKERS = 1
 CONTROLLERS = 2
+MAX_NAMED_TOPICS = 5
+"""The limit on topics in each list of `CopyDetails`."""
 
 
 @handles(DescribeClusterRequest)
@@ -28,16 +33,47 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Any:
     """
     response = _described(request, context)
     if request.include_details and not response.error_code:
-        return _with_details(response, context)
+        return _with_details(request, response, context)
     return response
 
 
-async def _with_details(response: DescribeClusterResponse, context: Context) -> DescribeClusterResponse:
+async def _with_details(
+    request: DescribeClusterRequest, response: DescribeClusterResponse, context: Context
+) -> DescribeClusterResponse:
     response.controller_id = context.node.proposer.controller_id
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
     response.details, response.problems = described
+    if request.include_copies:
+        await _add_copies(response, context)
     response.clock_ms = context.node.clock.now_ms()
     return response
+
+
+async def _add_copies(response: DescribeClusterResponse, context: Context) -> None:
+    node = context.node
+    counts = await node.shared_work.outcome(
+        CopyDetails, lambda: node.slicer.run(count_copies(node.image, node.led.log_config))
+    )
+    for details in response.details:
+        details.copies = counts.held_segments[details.node_id]
+    response.copies = CopyDetails(
+        feature_level=node.image.feature_level,
+        partitions_without_leader=counts.partitions_without_leader,
+        partitions_under_min_insync=counts.partitions_under_min_insync,
+        unwritable_partitions=counts.unwritable_partitions,
+        under_replicated_partitions=counts.under_replicated_partitions,
+        unreadable_segments=counts.unreadable_segments,
+        under_replicated_segments=counts.under_replicated_segments,
+        repair_bytes=counts.repair_bytes,
+        segments_in_one_rack=counts.segments_in_one_rack,
+        awaited_nodes=sorted(counts.awaited_nodes),
+        lacking_topics=list(islice(counts.lacking_topics, MAX_NAMED_TOPICS)),
+        lacking_topic_count=len(counts.lacking_topics),
+        unavailable_topics=list(islice(counts.unavailable_topics, MAX_NAMED_TOPICS)),
+        unavailable_topic_count=len(counts.unavailable_topics),
+        single_copy_topics=list(islice(counts.single_copy_topics, MAX_NAMED_TOPICS)),
+        single_copy_topic_count=len(counts.single_copy_topics),
+    )
 
 
 def _described(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:

@@ -50,14 +50,14 @@ async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str
 
 
 async def _sizes(requested: dict[str, Iterable[int]], context: Context) -> list[DescribeLogDirsTopic]:
-    """By topic, the partitions that this node leads or holds a segment of."""
+    """By topic, the partitions that this node has a copy of any segment of."""
     node = context.node
     topics = []
     async for name, indexes in context.slicer.each(requested.items()):
         sizes = []
         async for index in context.slicer.each(indexes):
             topic = node.image.topics_by_name.get(name)  # it may be deleted meanwhile
-            held = held_of(topic, index, node.led) if topic and 0 <= index < len(topic.partitions) else None
+            held = held_of(topic, index, node.store) if topic and 0 <= index < len(topic.partitions) else None
             if held is not None:
                 sizes.append(DescribeLogDirsPartition(partition_index=index, partition_size=held.size_bytes))
         if sizes:

@@ -31,7 +31,7 @@ def endpoints(
 ) -> dict[str, Page]:
     """The pages of one node, by path.
 
-    ``unready`` returns the reasons why clients can't be served, one line each. ``warnings`` returns problems that need
+    ``unready`` returns the reasons why the node isn't ready, one line each. ``warnings`` returns problems that need
     attention but don't stop clients.
     """
     return {
@@ -78,7 +78,7 @@ async def health(request: HttpRequest) -> HttpResponse:
 
 
 class ReadyPage:
-    """200 when a client would be served, with any warnings after the first line; else 503 with the reasons."""
+    """200 when the node is ready, with any warnings after the first line; else 503 with the reasons."""
 
     def __init__(self, unready: Callable[[], list[str]], warnings: Callable[[], list[str]]) -> None:
         self._unready = unready

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.monitoring import node_metrics
+from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.monitoring.endpoints import endpoints, import_in_thread
 from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
@@ -17,7 +18,7 @@ from walrusmq.broker.monitoring.readiness import Readiness
 from walrusmq.broker.overview import PATHS
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
 from walrusmq.metrics import LoopLag
-from walrusmq.metrics.catalogue import READY
+from walrusmq.metrics.catalogue import CATCHING_UP, READY
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.sockets import naming_setting
 
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
-    from walrusmq.broker.partitions.leases import Leases
+    from walrusmq.broker.partitions.assembly import PartitionManager
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.server.tracing import Tracer
@@ -41,7 +42,7 @@ class Monitoring:
         self,
         services: Services,
         lifecycle: Lifecycle,
-        leases: Leases,
+        partitions: PartitionManager,
         listener: Listener,
         dispatcher: Dispatcher,
         *,
@@ -54,13 +55,21 @@ class Monitoring:
         self._listener = listener
         self._dispatcher = dispatcher
         self._coordinator = coordinator
-        self.readiness = Readiness(services.me, lifecycle, services.store, services.proposer, leases)
+        self._partitions = partitions
+        self.catching_up = CatchingUp(
+            services, lambda: partitions.loaded_sealed is not None and partitions.loaded_sealed.inventory.is_checking
+        )
+        self.readiness = Readiness(
+            services.me, lifecycle, services.store, services.proposer, partitions.leases, self.catching_up
+        )
         self.loop_lag = LoopLag()
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
         node_metrics.provide_gateway_metrics(metrics, gateway)
         node_metrics.provide_transport_metrics(metrics, services.cluster.counters)
         node_metrics.provide_cluster_metrics(metrics, services, coordinator)
+        node_metrics.provide_follower_metrics(metrics, partitions.follower_backlogs)
+        metrics.provide(CATCHING_UP, lambda: int(bool(self.catching_up.waits_for)))
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         self._http: HttpServer | None = None
@@ -73,7 +82,7 @@ class Monitoring:
         address = self._services.settings.http_listen
         pages = endpoints(
             self._services.metrics,
-            self.readiness.reasons,
+            self.readiness.unready,
             self.readiness.warnings,
             self._services.slicer,
             self._before_scrape,
@@ -108,6 +117,8 @@ class Monitoring:
             coordinator=self._coordinator,
             unready=self.readiness.reasons,
             warnings=self.readiness.warnings,
+            is_catching_up=lambda: bool(self.catching_up.waits_for),
+            sealed=lambda: self._partitions.loaded_sealed,
         )
 
     @cached_property

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.handlers.copy_counts import CopyCounts, count_copies
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue
@@ -88,6 +89,12 @@ def provide_gateway_metrics(metrics: Metrics, gateway: Callable[[], Gateway | No
             metrics.provide(metric, partial(read, metric))
 
 
+def provide_follower_metrics(metrics: Metrics, backlogs: Callable[[], dict[int, tuple[int, float]]]) -> None:
+    """Register how far each follower is behind. ``backlogs`` returns bytes and seconds by node id."""
+    metrics.provide(catalogue.FOLLOWER_BACKLOG, lambda: {(str(each),): size for each, (size, _) in backlogs().items()})
+    metrics.provide(catalogue.FOLLOWER_LAG, lambda: {(str(each),): lag_s for each, (_, lag_s) in backlogs().items()})
+
+
 def provide_transport_metrics(metrics: Metrics, counters: TransportCounters) -> None:
     """Register the counters that all of a node's transports share."""
     metrics.provide(catalogue.INTERNAL_BYTES_RECEIVED, lambda: counters.bytes_received)
@@ -113,6 +120,7 @@ class ScrapeTotals:
         self._segments: dict[str, int] = {}
         self._entries: dict[str, int] = {}
         self._bytes: dict[str, int] = {}
+        self._copies = CopyCounts()
         self._members = 0
         self._syncs = node.store.counters.recent_syncs = RecentSyncs(node.metrics.count_syncs)
         provide, topics = node.metrics.provide, node.led.traffic.by_topic
@@ -120,6 +128,12 @@ class ScrapeTotals:
         provide(catalogue.HELD_SEGMENTS, lambda: by_one_label(self._segments))
         provide(catalogue.HELD_ENTRIES, lambda: by_one_label(self._entries))
         provide(catalogue.HELD_BYTES, lambda: by_one_label(self._bytes))
+        provide(catalogue.PARTITIONS_WITHOUT_LEADER, lambda: self._copies.partitions_without_leader)
+        provide(catalogue.PARTITIONS_UNDER_MIN_ISR, lambda: self._copies.partitions_under_min_insync)
+        provide(catalogue.PARTITIONS_UNDER_REPLICATED, lambda: self._copies.under_replicated_partitions)
+        provide(catalogue.SEALED_UNDER_REPLICATED, lambda: self._copies.under_replicated_segments)
+        provide(catalogue.SEALED_UNREADABLE, lambda: self._copies.unreadable_segments)
+        provide(catalogue.REPAIR_BACKLOG, lambda: self._copies.repair_bytes)
         provide(catalogue.GROUP_MEMBERS, lambda: self._members)
         provide(catalogue.TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
         provide(catalogue.TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
@@ -138,22 +152,29 @@ class ScrapeTotals:
 
     def _count_segments(self) -> Steps[None]:
         image, led, me = self._node.image, self._node.led, self._node.me.node_id
-        live = {node.id for node in image.live_nodes}
-        in_cluster = {"open": 0, "sealed": 0, "unavailable": 0}
+        copies = yield from count_copies(image, led.log_config)
+        in_cluster = {
+            "open": max(0, image.partition_count - copies.partitions_without_leader),
+            "sealed": max(0, image.sealed_segment_count - copies.unreadable_segments),
+            "unavailable": copies.partitions_without_leader + copies.unreadable_segments,
+        }
         segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
-            in_cluster["open" if chain.open.leader in live else "unavailable"] += 1
+            segments["open"] += me in chain.open.members
             for details in chain.sealed:
-                in_cluster["unavailable" if live.isdisjoint(details.members) else "sealed"] += 1
                 if me in details.members:
                     segments["sealed"] += 1
                     entries["sealed"] += details.end_offset - details.first_offset
                     size_bytes["sealed"] += details.size_bytes
             yield
-        segments["open"] = image.led_counts[me]
+        for _, follower in self._node.store.followed:
+            entries["open"] += follower.log.end_offset - follower.log.segment.first_offset
+            size_bytes["open"] += follower.log.position
+            yield
         for partition in led:
             led.traffic.count(partition)
             entries["open"] += partition.high_watermark - partition.log.segment.first_offset
             size_bytes["open"] += partition.log.position
             yield
+        self._copies = copies
         self._in_cluster, self._segments, self._entries, self._bytes = in_cluster, segments, entries, size_bytes

@@ -5,6 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.partitions.leases import Leases
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.segments.store import SegmentStore
@@ -17,16 +18,22 @@ class Readiness:
     """Looks at the node's parts each time it is asked, and keeps no state."""
 
     def __init__(
-        self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases
-    ) -> None:
+        self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases,
+        catching_up: CatchingUp,
+    ) -> None:  # fmt: skip
         self._me = me
         self._lifecycle = lifecycle
         self._store = store
         self._proposer = proposer
         self._leases = leases
+        self._catching_up = catching_up
+
+    def unready(self) -> list[str]:
+        """The lines of a 503 from /readyz: the `reasons`, or else the copies that the node waits for."""
+        return self.reasons() or ([] if self._catching_up.has_given_up else self._catching_up.waits_for)
 
     def reasons(self) -> list[str]:
-        """The reasons why clients can't be served, one line each. Empty if the node is ready."""
+        """The reasons why clients can't be served, one line each. Empty if they can."""
         if not self._lifecycle.is_serving:
             return [self._why_not_serving()]
         problems = self._store.write_failures()[:MAX_REASONS]
@@ -42,7 +49,10 @@ class Readiness:
             names = self._store.names_set_aside()
         except OSError as error:
             return [f"warning: the data folder can't be read: {error}"]
-        return [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
+        lines = [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
+        if self._catching_up.has_given_up:
+            lines += [f"warning: it is still {line}" for line in self._catching_up.waits_for]
+        return lines
 
     def _why_not_serving(self) -> str:
         lifecycle = self._lifecycle

@@ -7,5 +7,15 @@ Every node can answer for the cluster. Nothing here runs unless a page is reques
   ``last_records`` reads the end of a topic.
 """
 
-PATHS = ("/", "/overview.js", "/overview.css", "/cluster.js", "/elements.js", "/live", "/records", "/metrics/kafka")
+PATHS = (
+    "/",
+    "/overview.js",
+    "/overview.css",
+    "/cluster.js",
+    "/elements.js",
+    "/strip.js",
+    "/live",
+    "/records",
+    "/metrics/kafka",
+)
 """The paths that this package serves on ``http.listen``."""

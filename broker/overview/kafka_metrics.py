@@ -6,6 +6,7 @@ There may be tens of thousands of series. So the text is written here, in turns,
 from __future__ import annotations
 
 from walrusmq.broker.cluster.registration import advertised_addresses
+from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
@@ -28,10 +29,14 @@ POLICY = "cleanup.policy"
 class KafkaMetrics:
     """One scrape."""
 
-    def __init__(self, image: ClusterImage, activity: ClusterActivity, lags: list[Lag], settings: Settings) -> None:
+    def __init__(
+        self, image: ClusterImage, activity: ClusterActivity, lags: list[Lag], settings: Settings, config_of: ConfigOf
+    ) -> None:
         self._image = image
         self._activity = activity
         self._lags = lags
+        self._config_of = config_of
+        self._copies = Copies(image)
         self._defaults = {name: inherited_text(name, settings) for name in (*NUMERIC_CONFIGS, POLICY)}
         self._samples: dict[Metric, list[str]] = {metric: [] for metric in kafka_names.KAFKA_CATALOGUE}
         self._room = dict.fromkeys(("partitions", "group_partitions"), settings.metrics_partitions)
@@ -77,7 +82,7 @@ class KafkaMetrics:
         return given
 
     def _add_topic(self, topic: TopicImage) -> Steps[None]:
-        name = escaped(topic.name)
+        name, log_config = escaped(topic.name), self._config_of(topic)
         self._add(kafka_names.TOPIC_PARTITIONS, f'topic="{name}"', len(topic.partitions))
         if self._room["partitions"]:
             configs = {**self._defaults, **topic.configs}
@@ -93,38 +98,44 @@ class KafkaMetrics:
         for index in range(self._take_room("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
-            in_sync = sum(map(self._image.is_live, opened.members))
-            if opened.leader in self._activity.nodes:  # rate() would mistake a low estimate for a reset
+            copies = self._copies.of_open(partition, log_config)
+            if (
+                copies.has_leader and opened.leader in self._activity.nodes
+            ):  # rate() would mistake a low estimate for a reset
                 self._add(kafka_names.CURRENT_OFFSET, labels, self._activity.high_watermark(topic, index))
             self._add(kafka_names.OLDEST_OFFSET, labels, partition.log_start_offset)
-            if self._image.is_live(opened.leader):  # as in kafka_exporter: alerts look for the missing series
+            if copies.has_leader:  # as in kafka_exporter: alerts look for the missing series
                 self._add(kafka_names.LEADER, labels, opened.leader)
             self._add(kafka_names.LEADER_IS_PREFERRED, labels, 1)
-            self._add(kafka_names.REPLICAS, labels, len(opened.members))
-            self._add(kafka_names.IN_SYNC_REPLICAS, labels, in_sync)
-            self._add(kafka_names.UNDER_REPLICATED, labels, int(in_sync < len(opened.members)))
+            self._add(kafka_names.REPLICAS, labels, copies.replicas)
+            self._add(kafka_names.IN_SYNC_REPLICAS, labels, len(copies.in_sync))
+            self._add(kafka_names.UNDER_REPLICATED, labels, int(copies.is_under_replicated))
             yield
 
     def _add_segments(self, topic: TopicImage) -> Steps[None]:
         """Add a topic's totals for open, sealed and unavailable segments."""
         held = {state: [0, 0, 0] for state in ("open", "sealed", "unavailable")}
         live = {node.id for node in self._image.live_nodes}
+        config, at_min, under_min = self._config_of(topic), 0, 0
 
-        def add(state: str, members: tuple[int, ...], entries: int, size_bytes: int) -> None:
-            sums = held[state if not live.isdisjoint(members) else "unavailable"]
+        def add(state: str, entries: int, size_bytes: int) -> None:
+            sums = held[state]
             sums[0] += 1
             sums[1] += entries
             sums[2] += size_bytes
 
         for index, partition in enumerate(topic.partitions):
             for details in partition.sealed:
-                add("sealed", details.members, details.end_offset - details.first_offset, details.size_bytes)
-            end = self._activity.end_of(topic, index)
-            add("open", partition.open.members, end.high_watermark - partition.open.first_offset, end.size_bytes)
+                state = "unavailable" if details.size_bytes and live.isdisjoint(details.members) else "sealed"
+                add(state, details.end_offset - details.first_offset, details.size_bytes)
+            end, copies = self._activity.end_of(topic, index), self._copies.of_open(partition, config)
+            state = "open" if copies.has_leader else "unavailable"
+            add(state, end.high_watermark - partition.open.first_offset, end.size_bytes)
+            at_min += len(copies.in_sync) == copies.min_insync
+            under_min += copies.is_under_min_insync
             yield
-        writable = held["open"][0]
-        self._add(kafka_names.AT_MIN_ISR, f'topic="{topic.name}"', writable)
-        self._add(kafka_names.UNDER_MIN_ISR, f'topic="{topic.name}"', len(topic.partitions) - writable)
+        self._add(kafka_names.AT_MIN_ISR, f'topic="{topic.name}"', at_min)
+        self._add(kafka_names.UNDER_MIN_ISR, f'topic="{topic.name}"', under_min)
         for state, sums in held.items():
             for metric, value in zip(
                 (kafka_names.TOPIC_SEGMENTS, kafka_names.TOPIC_ENTRIES, kafka_names.TOPIC_BYTES), sums, strict=True

@@ -12,7 +12,9 @@ from typing import Any
 
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.handlers.copy_counts import ConfigOf, CopyCounts, count_copies
 from walrusmq.broker.metadata.commands import (
+    AssignPartition,
     CompactSegment,
     CreatePartitions,
     CreateTopic,
@@ -29,9 +31,8 @@ from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import Lag, LagWatch
-from walrusmq.broker.overview.problems import problems, warnings
-from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, chain_json, topic_json
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.overview.problems import Health, warnings
+from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import end_task
 from walrusmq.runtime.time_slicer import TimeSlicer
@@ -41,6 +42,8 @@ logger = logging.getLogger("walrusmq.overview")
 TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
+TICKS_PER_COUNT = 5
+"""Copies are counted this often while all are there and no node changes, since that looks at every segment."""
 MAX_PARTITIONS = 5_000
 """The limit on partitions in a picture. Further topics are only counted."""
 MAX_GROUPS = 500
@@ -58,7 +61,7 @@ class LivePicture:
         self,
         me: NodeIdentity,
         image: ClusterImage,
-        settings: Settings,
+        config_of: ConfigOf,
         activity: ClusterActivity,
         lag: LagWatch,
         slicer: TimeSlicer,
@@ -67,7 +70,7 @@ class LivePicture:
         """``controller`` gives the node id of the controller that is known here."""
         self._me = me
         self._image = image
-        self._settings = settings
+        self._config_of = config_of
         self._activity = activity
         self._lag = lag
         self._lags: list[Lag] = []
@@ -86,12 +89,17 @@ class LivePicture:
         """The topic table that the picture was built from. Restoring a snapshot replaces it."""
         self._shown: dict[bytes, None] = {}
         """The topics in the picture."""
-        self._has_other_topics = False
-        """Whether topics were created, deleted or reconfigured since the last picture."""
+        self._is_outdated = False
+        """Whether topics were created, deleted or reconfigured since the last picture, or nodes have changed."""
         self._touched: dict[bytes, set[int]] = {}
         """Partitions whose chains have changed since the last picture."""
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
+        self._health = Health(image, activity)
+        self._counts = CopyCounts()
+        self._counted_index = -1
+        self._nodes: object = None
+        """What the counts and chains know of the nodes."""
         self._failure: list[str] = []
         """The problem to show while the picture can't be updated."""
 
@@ -100,7 +108,8 @@ class LivePicture:
         self.viewers += 1
         try:
             if self._ticking is None:
-                self._has_other_topics = True
+                self._is_outdated = True
+                self._health.forget()
                 self._image.subscribe(self._follow)
                 self._ticking = asyncio.get_running_loop().create_task(self._tick(), name="watching the cluster")
                 await self._is_next.wait()
@@ -139,7 +148,7 @@ class LivePicture:
                 except Exception:
                     logger.exception("couldn't update the overview page")
                     self._failure = ["This page is out of date. The node's log says why."]
-                    self._has_other_topics = True
+                    self._is_outdated = True
                     self._number += 2  # everybody needs a whole picture
                 is_next, self._is_next = self._is_next, asyncio.Event()
                 is_next.set()
@@ -150,19 +159,19 @@ class LivePicture:
         ends = await self._activity.refresh()
         if tick % TICKS_PER_LAG == 0:
             self._lags = await self._lag.measure(self._activity)
+        await self._judge(tick)
         groups = self._changed_groups()
-        if self._topics is not self._image.topics or self._has_other_topics:
+        if self._topics is not self._image.topics or self._is_outdated:
             self._choose_topics()
             self._number += 2  # everybody needs a whole picture
             return
         touched, self._touched = self._touched, {}
         change = self._current_state()
         change["groups"] = groups
-        change["chains"] = {
-            topic.name: {index: self._chain(topic, index) for index in indexes}
-            for topic_id, indexes in touched.items()
-            if (topic := self._topic_shown(topic_id)) is not None
-        }
+        change["chains"], segment_map = {}, self._segment_map()
+        async for topic_id, index in self._slicer.each((key, each) for key in touched for each in touched[key]):
+            if (topic := self._topic_shown(topic_id)) is not None:
+                change["chains"].setdefault(topic.name, {})[index] = segment_map.chain(topic, index)
         change["ends"] = {
             topic.name: [
                 number
@@ -173,17 +182,30 @@ class LivePicture:
             for topic_id, indexes in ends.items()
             if (topic := self._topic_shown(topic_id)) is not None
         }
-        self._change = _event("change", json.dumps(change, separators=(",", ":")))
+        self._change = _event("change", compact_json(change))
         self._number += 1
+
+    async def _judge(self, tick: int) -> None:
+        """Count what lacks copies, and find the problems. A change of a node may change every chain."""
+        image = self._health.reachable()
+        nodes = [(each.id, each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()]
+        self._is_outdated |= (image.feature_level, nodes) != self._nodes
+        is_due = tick % TICKS_PER_COUNT == 0 or bool(self._counts.lacking_topics)
+        if self._is_outdated or (is_due and self._counted_index != image.applied_index):
+            self._nodes, self._counted_index = (image.feature_level, nodes), image.applied_index
+            self._counts = await self._slicer.run(count_copies(image, self._config_of))
+        self._health.update(self._counts, self._controller(), asyncio.get_running_loop().time())
+
+    def _segment_map(self) -> SegmentMap:
+        return SegmentMap(self._health.reachable(), self._activity, self._config_of)
 
     async def _whole(self) -> bytes:
         """The whole picture. Its topics are put together one by one, since there may be thousands."""
-        topics = []
+        topics, segment_map = [], self._segment_map()
         async for topic_id in self._slicer.each(list(self._shown)):
             topic = self._topic_shown(topic_id)
             if topic is not None:
-                shown = topic_json(topic, self._activity, self._settings)
-                topics.append(f"{json.dumps(topic.name)}:{json.dumps(shown, separators=(',', ':'))}")
+                topics.append(f"{json.dumps(topic.name)}:{await self._slicer.run(segment_map.topic(topic))}")
         details = self._current_state() | {
             "cluster": self._me.cluster_id,
             "node": self._me.node_id,
@@ -191,15 +213,23 @@ class LivePicture:
             "groups": self._groups,
             "topicsLeftOut": len(self._image.topics) - len(self._shown),
         }
-        return _event("picture", f'{json.dumps(details, separators=(",", ":"))[:-1]},"topics":{{{",".join(topics)}}}}}')
+        return _event("picture", f'{compact_json(details)[:-1]},"topics":{{{",".join(topics)}}}}}')
 
     def _current_state(self) -> Json:
         """The small values, which are sent every time."""
         image, activity, controller = self._image, self._activity, self._controller()
         return {
             "time": time(),
-            "problems": self._failure + problems(image, activity, controller),
-            "warnings": warnings(activity, self._lags),
+            "problems": self._failure + self._health.problems,
+            "isFailingOver": self._health.is_failing_over,
+            "warnings": warnings(image, activity, self._counts, self._lags),
+            "away": [node.id for node in self._health.reachable().nodes.values() if not node.is_live],
+            "repairs": [
+                [topic.name, each.partition, each.segment_id, node_id, each.source, each.done_bytes, each.size_bytes]
+                for node_id, reported in activity.nodes.items()
+                for each in reported.repairs
+                if node_id not in activity.silent and (topic := self._topic_shown(each.topic_id)) is not None
+            ],
             "groupsLeftOut": self._groups_left_out,
             "nodes": [self._node(node_id, controller) for node_id in sorted(image.nodes)],
         }
@@ -214,6 +244,8 @@ class LivePicture:
             details |= {
                 "received": reported.bytes_received,
                 "sent": reported.bytes_sent,
+                "repaired": reported.repaired_bytes,
+                "isCatchingUp": reported.is_catching_up,
                 "connections": reported.connections,
                 "disk": [reported.free_disk_bytes, reported.total_disk_bytes],
             }
@@ -238,7 +270,7 @@ class LivePicture:
 
     def _choose_topics(self) -> None:
         """Choose as many topics as fit in the picture."""
-        self._topics, self._has_other_topics = self._image.topics, False
+        self._topics, self._is_outdated = self._image.topics, False
         self._touched.clear()
         self._shown.clear()
         room = MAX_PARTITIONS
@@ -251,19 +283,18 @@ class LivePicture:
     def _topic_shown(self, topic_id: bytes) -> TopicImage | None:
         return self._image.topics.get(topic_id) if topic_id in self._shown else None
 
-    def _chain(self, topic: TopicImage, index: int) -> Json:
-        return chain_json(topic.partitions[index], self._activity.end_of(topic, index))
-
     def _follow(self, index: int, command: Any, result: Any) -> None:
         """Note what an applied command changes in the picture."""
         match command:
-            case RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders():
+            case (
+                RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders() | AssignPartition()
+            ):
                 if command.partition < MAX_PARTITIONS_OF_TOPIC:
                     self._touched.setdefault(command.topic_id, set()).add(command.partition)
             case CreateTopic() | DeleteTopic() | CreatePartitions():
-                self._has_other_topics = True
+                self._is_outdated = True
             case SetConfigs():
-                self._has_other_topics |= command.resource_type == ResourceType.TOPIC
+                self._is_outdated |= command.resource_type == ResourceType.TOPIC
 
 
 def client_address(image: ClusterImage, node_id: int) -> str:

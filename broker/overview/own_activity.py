@@ -15,6 +15,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     GroupMember,
     GroupOffsets,
     LedPartitions,
+    Repair,
 )
 from walrusmq.protocol.messages.internal.describe_record_times import (
     DescribeRecordTimesRequest,
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.group import Group
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.partitions.led_partitions import Topic
+    from walrusmq.broker.partitions.sealed_copies import SealedCopies
     from walrusmq.broker.server.listener import Listener
     from walrusmq.consensus.transport.hello import Peer
 
@@ -34,6 +36,8 @@ MAX_GROUPS = 1_000
 """The limit on groups in one response."""
 MAX_GROUP_OFFSETS = 50_000
 """The limit on committed offsets and members in one response."""
+MAX_REPAIRS = 100
+"""The limit on repairs in one response."""
 
 
 class OwnActivity:
@@ -47,8 +51,10 @@ class OwnActivity:
         coordinator: Callable[[], GroupCoordinator | None],
         unready: Callable[[], list[str]],
         warnings: Callable[[], list[str]],
+        is_catching_up: Callable[[], bool],
+        sealed: Callable[[], SealedCopies | None],
     ) -> None:
-        """``coordinator`` gives None while there are no groups; the others give the lines of ``/readyz``."""
+        """``coordinator`` and ``sealed`` give None until they are needed. The others say what ``/readyz`` does."""
         self._node = node
         self._led = node.led
         self._store = node.store
@@ -57,6 +63,8 @@ class OwnActivity:
         self._coordinator = coordinator
         self._unready = unready
         self._warnings = warnings
+        self._is_catching_up = is_catching_up
+        self._sealed = sealed
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
@@ -85,11 +93,28 @@ class OwnActivity:
             bytes_received=metrics.bytes_received,
             bytes_sent=metrics.bytes_sent,
             connections=len(self._listener.connections),
+            is_catching_up=self._is_catching_up(),
+            repaired_bytes=metrics.repaired_bytes,
         )
+        if (sealed := self._sealed()) is not None:
+            self._add_repairs(described, sealed)
         async for partitions in self._slicer.each(list(self._led.by_id.values())):
             _add_partitions(described.partitions, partitions)
         await self._add_groups(described)
         return described
+
+    def _add_repairs(self, described: DescribeActivityResponse, sealed: SealedCopies) -> None:
+        """A holder's transfers are left out: it only checks its copy, or takes a compacted one."""
+        if sealed.reconciler.is_stuck and sealed.reconciler.problem:
+            described.repair_problems = [sealed.reconciler.problem]
+        described.repairs = [
+            Repair(
+                topic_id=name.topic_id, partition=name.partition, segment_id=name.segment_id, source=transfer.source,
+                done_bytes=transfer.done_bytes, size_bytes=transfer.held.segment.size_bytes,
+            )
+            for name, transfer in sealed.transfers.in_progress.items()
+            if not self._store.holds(transfer.held.segment)
+        ][:MAX_REPAIRS]  # fmt: skip
 
     async def _add_groups(self, described: DescribeActivityResponse) -> None:
         coordinator = self._coordinator()

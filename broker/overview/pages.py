@@ -33,6 +33,7 @@ STATIC = {
         ("/overview.js", "overview.js", "text/javascript"),
         ("/overview.css", "overview.css", "text/css"),
         ("/cluster.js", "cluster.js", "text/javascript"),
+        ("/strip.js", "strip.js", "text/javascript"),
         ("/elements.js", "elements.js", "text/javascript"),
     )
 }
@@ -60,7 +61,13 @@ class OverviewPages:
 
         self._lag = LagWatch(node)
         self._picture = LivePicture(
-            node.me, node.image, node.settings, new_activity(), self._lag, node.slicer, lambda: node.proposer.log.leader
+            node.me,
+            node.image,
+            node.led.log_config,
+            new_activity(),
+            self._lag,
+            node.slicer,
+            lambda: node.proposer.log.leader,
         )
         self._scraped = new_activity()
         """Scrapes poll separately, because the picture tracks changes since its own last poll."""
@@ -96,7 +103,8 @@ class OverviewPages:
 
     async def _kafka_metrics(self) -> HttpResponse:
         await self._scraped.refresh()
-        metrics = KafkaMetrics(self._image, self._scraped, await self._lag.measure(self._scraped), self._node.settings)
+        lags = await self._lag.measure(self._scraped)
+        metrics = KafkaMetrics(self._image, self._scraped, lags, self._node.settings, self._node.led.log_config)
         return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest) -> HttpResponse:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
+from copy import copy
+from dataclasses import replace
+
+from walrusmq.broker.handlers.copy_counts import CopyCounts
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import BEHIND_S, Lag
 from walrusmq.consensus.raft.types import NOBODY
@@ -13,33 +17,115 @@ LITTLE_FREE_BYTES = 1 << 30
 FULL_BYTES = 4 << 20
 """With less room, a full disk is the reason why a node refuses writes."""
 MAX_SIMILAR_LINES = 3
+ROUTINE = ("starting", "stopping")
+"""These reasons why a node doesn't serve are part of any restart."""
+FAILOVER_S = 3.0
+"""What an election or a failover mends is only a problem once it has lasted this long."""
 
 
-def problems(image: ClusterImage, activity: ClusterActivity, controller: int) -> list[str]:
-    """Problems that affect clients, worst first. Empty if the cluster is healthy."""
-    found = []
-    if controller == NOBODY:
-        found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
-    for node in image.nodes.values():
-        if not node.is_live:
-            found.append(f"Node {node.id} is down: {_what_waits_for(image, node.id)}. Start it again.")
-    found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
-    for node_id, reported in activity.nodes.items():
-        if reported.problems and reported.free_disk_bytes < FULL_BYTES:
-            found.append(f"The disk of node {node_id} is full. Make room, and writes resume by themselves.")
-        found += _first_few([f"Node {node_id}: {each}" for each in reported.problems])
-    return found
+class Health:
+    """Follows the cluster from one picture to the next, to tell a failover from an outage."""
+
+    def __init__(self, image: ClusterImage, activity: ClusterActivity) -> None:
+        self._image = image
+        self._activity = activity
+        self._disturbed_since_s: float | None = None
+        self._has_lasted = False
+        self.problems: list[str] = []
+        """What affects clients, worst first. Empty if the cluster is healthy."""
+        self.is_failing_over = False
+        """Whether something is wrong that should pass by itself in a moment."""
+
+    def reachable(self) -> ClusterImage:
+        """The image, with nodes that stay silent as dead. Without a controller, the image itself never learns that."""
+        if not (self._has_lasted and self._activity.silent):
+            return self._image
+        image = copy(self._image)
+        silent = self._activity.silent.keys() & image.nodes.keys()
+        image.nodes = image.nodes | {node_id: replace(image.nodes[node_id], is_live=False) for node_id in silent}
+        return image
+
+    def update(self, counts: CopyCounts, controller: int, now_s: float) -> None:
+        """Judge the latest reports, and the counts of the `reachable` image."""
+        activity = self._activity
+        if controller != NOBODY and not activity.silent and not counts.unwritable_partitions:
+            self._disturbed_since_s = None
+        elif self._disturbed_since_s is None:
+            self._disturbed_since_s = now_s
+        self._has_lasted = self._disturbed_since_s is not None and now_s - self._disturbed_since_s >= FAILOVER_S
+        self.is_failing_over = self._disturbed_since_s is not None and not self._has_lasted
+        found = []
+        if counts.awaited_nodes or (self._has_lasted and counts.unwritable_partitions):
+            found += _outage(self._image, counts)
+        if self._has_lasted:
+            if controller == NOBODY:
+                found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
+            found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
+        for node_id, reported in activity.nodes.items():
+            reasons = [each for each in reported.problems if each not in ROUTINE]
+            if reasons and reported.free_disk_bytes < FULL_BYTES:
+                found.append(f"The disk of node {node_id} is full. Make room, and writes resume by themselves.")
+            found += _first_few([f"Node {node_id}: {each}" for each in reasons])
+        self.problems = found
+
+    def forget(self) -> None:
+        """Nobody has watched for a while."""
+        self._disturbed_since_s, self._has_lasted = None, False
 
 
-def warnings(activity: ClusterActivity, lags: list[Lag]) -> list[str]:
+def _outage(image: ClusterImage, counts: CopyCounts) -> list[str]:
+    """The headline, and what to do."""
+    unwritable = counts.unwritable_partitions - counts.unwritable_group_partitions
+    unreadable = counts.unreadable_segments + counts.partitions_without_leader
+    parts = [f"{_counted(unwritable, 'partition')} can't be written"] if unwritable else []
+    parts += [f"{_counted(unreadable, 'segment')} can't be read"] if unreadable else []
+    parts += ["some consumer groups are unavailable"] if counts.unwritable_group_partitions else []
+    headline = _listed(parts)
+    lines = [f"{headline[0].upper()}{headline[1:]}."]
+    for node_id in sorted(counts.awaited_nodes):
+        if node_id in image.nodes and not image.is_live(node_id):
+            command = f"walrusmq node remove {node_id}"
+            lines.append(f"Node {node_id} is down. Start it again. If it is gone for good, run `{command}`.")
+    if short := counts.unwritable_partitions - counts.partitions_without_leader:
+        lines.append(f"There are fewer in-sync replicas than min.insync.replicas in {_counted(short, 'partition')}.")
+    if not counts.awaited_nodes:
+        lines.append("The nodes that they need are live. Their logs say why this takes so long.")
+    return lines
+
+
+def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts, lags: list[Lag]) -> list[str]:
     """Problems that need attention, but don't affect clients."""
-    found = []
+    found = [
+        f"Node {node.id} is down. Start it again, or remove it with `walrusmq node remove {node.id}`."
+        for node in image.nodes.values()
+        if not node.is_live and node.id not in counts.awaited_nodes
+    ]
+    found += _shortage(activity, counts)
     for node_id, reported in activity.nodes.items():
+        found += [f"Node {node_id} is {each}." for each in reported.problems if each in ROUTINE]
+        if reported.is_catching_up:
+            found.append(f"Node {node_id} is catching up. Wait for that before you stop another node.")
         if reported.free_disk_bytes < LITTLE_FREE_BYTES:
             found.append(f"Node {node_id} has only {reported.free_disk_bytes >> 20} MB of free disk left.")
-        found += [f"Node {node_id}: {each}" for each in reported.warnings]
+        found += _first_few([f"Node {node_id}: {each}" for each in reported.warnings])
     behind = sorted((lag for lag in lags if lag.seconds >= BEHIND_S), key=lambda lag: (not lag.members, -lag.seconds))
     return found + _first_few([f"Group {lag}" for lag in behind])
+
+
+def _shortage(activity: ClusterActivity, counts: CopyCounts) -> list[str]:
+    """What has too few copies, and how its repair goes."""
+    partitions, segments = (
+        counts.under_replicated_partitions - counts.unwritable_partitions,
+        counts.under_replicated_segments,
+    )
+    parts = [_counted(partitions, "partition")] if partitions > 0 else []
+    parts += [f"{_counted(segments, 'sealed segment')} ({_size(counts.repair_bytes)} to copy)"] if segments else []
+    if not parts:
+        return []
+    copying = [node_id for node_id, reported in activity.nodes.items() if reported.repairs]
+    line = f"Too few copies: {_listed(parts)}." + (f" Repair is under way on {_nodes(copying)}." if copying else "")
+    failures = [f"Node {node_id}: {why}" for node_id, each in activity.nodes.items() for why in each.repair_problems]
+    return [line, *_first_few(failures)]
 
 
 def _first_few(lines: list[str]) -> list[str]:
@@ -47,11 +133,20 @@ def _first_few(lines: list[str]) -> list[str]:
     return [*lines[:MAX_SIMILAR_LINES], f"And {rest} more like this."] if rest > 1 else lines
 
 
-def _what_waits_for(image: ClusterImage, node_id: int) -> str:
-    """What clients can't do until a node is back."""
-    led = [topic for topic, _, _ in image.partitions_led_by(node_id)]
-    count = sum(not is_internal(topic.name) for topic in led)
-    stuck = [f"{count} partition{'s' if count > 1 else ''} can't be written"] if count else []
-    if len(led) > count:
-        stuck.append("some consumer groups are unavailable")
-    return ", ".join(stuck) + (", and " if stuck else "") + "its records can't be read"
+def _counted(number: int, thing: str) -> str:
+    return f"{number:,} {thing}{'' if number == 1 else 's'}"
+
+
+def _listed(parts: Sequence[str]) -> str:
+    return " and ".join(filter(None, [", ".join(parts[:-1]), parts[-1]]))
+
+
+def _nodes(ids: Collection[int]) -> str:
+    return f"node{'s' if len(ids) > 1 else ''} {_listed([str(each) for each in sorted(ids)])}"
+
+
+def _size(size_bytes: int) -> str:
+    for unit, unit_bytes in (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)):
+        if size_bytes >= unit_bytes:
+            return f"{size_bytes / unit_bytes:.1f} {unit}"
+    return f"{size_bytes} B"

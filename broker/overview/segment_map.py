@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import json
 from bisect import bisect_right
 from heapq import nlargest
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies
+from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.client.gaps import Gaps, count_between, gaps_around
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
-    from walrusmq.broker.overview.cluster_activity import ClusterActivity, OpenEnd
-    from walrusmq.broker.settings import Settings
+    from walrusmq.broker.overview.cluster_activity import ClusterActivity
+    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.segments.segment import SealedSegment
 
 MAX_SEALED_SHOWN = 40
 """The newest sealed segments of a partition are drawn one by one. Older ones are sent as totals."""
@@ -25,42 +29,65 @@ MAX_GAPS = 40
 Json = dict[str, Any]
 
 
-def topic_json(topic: TopicImage, activity: ClusterActivity, settings: Settings) -> Json:
-    """A topic with the chains of its partitions. ``full`` has the entries and bytes at which a segment is sealed."""
-    config = log_config(topic.configs, settings)
-    shown = topic.partitions[:MAX_PARTITIONS_OF_TOPIC]
-    return {
-        "internal": is_internal(topic.name),
-        "partitions": len(topic.partitions),
-        "full": [config.max_segment_entries, config.segment_bytes],
-        "chains": [chain_json(partition, activity.end_of(topic, index)) for index, partition in enumerate(shown)],
-    }
+class SegmentMap:
+    """Draws the chains of one picture."""
+
+    def __init__(self, image: ClusterImage, activity: ClusterActivity, config_of: ConfigOf) -> None:
+        self._image = image
+        self._activity = activity
+        self._config_of = config_of
+        self._copies = Copies(image)
+
+    def topic(self, topic: TopicImage) -> Steps[str]:
+        """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
+        config, chains = self._config_of(topic), []
+        for index in range(min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC)):
+            chains.append(compact_json(self.chain(topic, index)))
+            yield
+        facts = {
+            "internal": is_internal(topic.name),
+            "partitions": len(topic.partitions),
+            "full": [config.max_segment_entries, config.segment_bytes],
+        }
+        return f'{compact_json(facts)[:-1]},"chains":[{",".join(chains)}]}}'
+
+    def chain(self, topic: TopicImage, index: int) -> Json:
+        """The segments of a partition, oldest first.
+
+        A row of ``sealed`` is a segment: id, the holder whose colour it has, first offset, end offset, bytes and all
+        holders. ``open`` has id, leader, first offset, high watermark, bytes and members. A row of ``older`` sums up
+        the older segments with the same holders: those, and how many segments and bytes. ``copies`` is how many there
+        should be. ``gaps`` are the ranges of offsets that lie in no segment.
+        """
+        partition, end = topic.partitions[index], self._activity.end_of(topic, index)
+        older: dict[tuple[int, ...], list[int]] = {}
+        for details in partition.sealed[:-MAX_SEALED_SHOWN]:
+            sums = older.setdefault(details.members, [0, 0])
+            sums[0] += 1
+            sums[1] += details.size_bytes
+        opened, copies = partition.open, self._copies.of_open(partition, self._config_of(topic))
+        return {
+            "start": partition.log_start_offset,
+            "older": [[holders, *sums] for holders, sums in older.items()],
+            "sealed": [
+                [each.id, _chief_holder(each), each.first_offset, each.end_offset, each.size_bytes, each.members]
+                for each in partition.sealed[-MAX_SEALED_SHOWN:]
+            ],
+            "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes, opened.members],
+            "copies": possible_copies(self._image, partition.copies),
+            "inSync": copies.in_sync,
+            "hasLeader": copies.has_leader,
+            "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
+        }
 
 
-def chain_json(partition: PartitionImage, end: OpenEnd) -> Json:
-    """The segments of a partition, oldest first.
+def _chief_holder(segment: SealedSegment) -> int:
+    return segment.leader if segment.leader in segment.members else segment.members[0]
 
-    ``older`` has a row for each node: its id, and how many segments, entries and bytes of the older ones it holds. A
-    row of ``sealed`` is a segment: id, holder, first offset, end offset, bytes. ``open`` has id, leader, first offset,
-    high watermark and bytes. ``gaps`` are the ranges of offsets that lie in no segment.
-    """
-    older: dict[int, list[int]] = {}
-    for details in partition.sealed[:-MAX_SEALED_SHOWN]:
-        sums = older.setdefault(details.members[0], [0, 0, 0])
-        sums[0] += 1
-        sums[1] += details.end_offset - details.first_offset
-        sums[2] += details.size_bytes
-    opened = partition.open
-    return {
-        "start": partition.log_start_offset,
-        "older": [[holder, *sums] for holder, sums in older.items()],
-        "sealed": [
-            [details.id, details.members[0], details.first_offset, details.end_offset, details.size_bytes]
-            for details in partition.sealed[-MAX_SEALED_SHOWN:]
-        ],
-        "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes],
-        "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
-    }
+
+def compact_json(value: object) -> str:
+    """JSON without spaces or line breaks."""
+    return json.dumps(value, separators=(",", ":"))
 
 
 def gaps_of(partition: PartitionImage, offset: int = 0) -> Gaps:

@@ -137,7 +137,16 @@ class PartitionManager:
 
     async def holdings(self) -> tuple[int, int]:
         """Count the entries and bytes that this node holds."""
-        return await holdings(self._parts.image, self.led, self._parts.slicer)
+        return await holdings(self._parts.image, self._store, self._parts.slicer)
+
+    def follower_backlogs(self) -> dict[int, tuple[int, float]]:
+        """See `Stream.backlogs`."""
+        return {} if self._shared is None else self._shared.stream.backlogs()
+
+    @property
+    def loaded_sealed(self) -> SealedCopies | None:
+        """Like `sealed`, but None on a node that hasn't needed it."""
+        return self._sealed
 
     def catch_up(self) -> None:
         """Catch up after a snapshot has replaced the image."""

@@ -92,6 +92,11 @@ class Inventory:
             if notes.timer is not None:
                 notes.timer.cancel()
 
+    @property
+    def is_checking(self) -> bool:
+        """Whether some files haven't been compared with the image yet."""
+        return bool(len(self._listings) or len(self._looks))
+
     def catch_up(self) -> None:
         """Look at all files: at the start, and after a snapshot has replaced the image."""
         self._state = self._relevant_state()

@@ -75,6 +75,11 @@ class Reconciler:
         self.problem: str | None = None
         """Why the last repair failed, until one succeeds."""
 
+    @property
+    def is_stuck(self) -> bool:
+        """Whether repairs keep failing, and wait for their next try."""
+        return bool(self._failed) and self._retry_s > 1
+
     async def stop(self) -> None:
         """Abandon the repairs. The partitions' next leaders continue them."""
         if self._give_up_timer is not None:

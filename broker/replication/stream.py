@@ -146,6 +146,14 @@ class Stream:
         """How long a follower may take."""
         return max(SHORTEST_LAG_MS, self._settings.replica_lag_time_max_ms)
 
+    def backlogs(self) -> dict[int, tuple[int, float]]:
+        """By follower: the bytes that it hasn't acknowledged, and how many seconds the oldest have been under way."""
+        return {
+            node_id: (follower.progress.unacknowledged_bytes, follower.progress.lag_s(self._awake_s))
+            for node_id, follower in self._followers.items()
+            if node_id in self._image.nodes
+        }
+
     def share(self, partition: Partition) -> None:
         """Begin to stream a partition's open segment, which is empty."""
         others = partition.log.segment.members[1:]

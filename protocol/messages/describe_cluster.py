@@ -22,6 +22,8 @@ class DescribeClusterRequest:
     endpoint_type: int = field(Int8, "1+", default=1)
     include_fenced_brokers: bool = field(Bool, "2+")
     include_details: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
+    """Add the counts of copies to the details. They take a pass over all segments."""
 
 
 @struct
@@ -39,8 +41,8 @@ class DescribeClusterBroker:
 class NodeDetails:
     """A node as the cluster knows it, live or not. Unknown values are -1 or empty.
 
-    ``session_age_ms`` is how long ago the controller last heard from it. ``segments_led`` are open ones, ``entries``
-    and ``size_bytes`` those of all segments in the partitions that it leads.
+    ``session_age_ms`` is how long ago the controller last heard from it. ``segments_led`` are open ones.
+    ``entries`` and ``size_bytes`` are those of all its copies of segments, and ``copies`` is their number.
     """
 
     node_id: int = field(Int32, "0+")
@@ -55,6 +57,35 @@ class NodeDetails:
     segments_led: int = field(Int32, "0+", default=UNKNOWN)
     entries: int = field(Int64, "0+", default=UNKNOWN)
     size_bytes: int = field(Int64, "0+", default=UNKNOWN)
+    copies: int = field(Int64, "0+", tag=0, default=UNKNOWN)
+    rack: str = field(String, "0+", tag=1)
+    highest_feature_level: int = field(Int32, "0+", tag=2, default=UNKNOWN)
+
+
+@struct
+class CopyDetails:
+    """What lacks copies in the cluster. Lists of topics hold only the first few.
+
+    ``feature_level`` is -1 if the broker doesn't report all this.
+    """
+
+    feature_level: int = field(Int32, "0+", default=UNKNOWN)
+    partitions_without_leader: int = field(Int32, "0+")
+    partitions_under_min_insync: int = field(Int32, "0+")
+    unwritable_partitions: int = field(Int32, "0+")
+    under_replicated_partitions: int = field(Int32, "0+")
+    unreadable_segments: int = field(Int64, "0+")
+    under_replicated_segments: int = field(Int64, "0+")
+    repair_bytes: int = field(Int64, "0+")
+    segments_in_one_rack: int = field(Int64, "0+")
+    awaited_nodes: list[int] = field(Array(Int32), "0+")
+    """The dead nodes without which something can't be written or read."""
+    lacking_topics: list[str] = field(Array(String), "0+")
+    lacking_topic_count: int = field(Int32, "0+")
+    unavailable_topics: list[str] = field(Array(String), "0+")
+    unavailable_topic_count: int = field(Int32, "0+")
+    single_copy_topics: list[str] = field(Array(String), "0+")
+    single_copy_topic_count: int = field(Int32, "0+")
 
 
 @message(api_key=60, kind="response", versions="0-2", flexible="0+")
@@ -73,3 +104,4 @@ class DescribeClusterResponse:
     problems: list[str] = field(Array(String), "0+", tag=FIRST_OWN_TAG + 1)
     clock_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 2, default=UNKNOWN)
     """The time of the node that answers, in ms since 1970."""
+    copies: CopyDetails = field(CopyDetails, "0+", tag=FIRST_OWN_TAG + 3)

@@ -8,8 +8,8 @@ import pytest
 from support.broker_process import free_address
 
 from walrusmq.cli import main
-from walrusmq.cli.doctor import GIB, Verdict, clock, disk, file_limit, states, versions
-from walrusmq.protocol.messages.describe_cluster import DescribeClusterResponse, NodeDetails
+from walrusmq.cli.doctor import GIB, Verdict, clock, copies, disk, feature_level, file_limit, racks, states, versions
+from walrusmq.protocol.messages.describe_cluster import CopyDetails, DescribeClusterResponse, NodeDetails
 from walrusmq.testing import Broker
 
 
@@ -59,3 +59,46 @@ def test_bench_reports_results_and_deletes_its_topic(broker: Broker, capsys: pyt
     assert result["p50_ms"] <= result["p99_ms"]
     main(["topics", "list", "--quiet", *address])
     assert "walrusmq-bench" not in capsys.readouterr().out
+
+
+def three(*, in_racks="   ", levels=(3, 3, 3), **counts):
+    details = [
+        NodeDetails(node_id=at + 1, state="live", is_voter=True, rack=rack.strip(), highest_feature_level=level)
+        for at, (rack, level) in enumerate(zip(in_racks, levels, strict=True))
+    ]
+    return DescribeClusterResponse(details=details, copies=CopyDetails(**{"feature_level": 3} | counts))
+
+
+@pytest.mark.parametrize(
+    ("cluster", "what", "advice"),
+    [
+        (three(in_racks="aab"), "rack a has 2 of 3 voters", "three racks"),
+        (three(in_racks="ab "), "these have none: 3", "broker.rack"),
+        (three(in_racks="abc", segments_in_one_rack=2), "2 segments would lose all copies with one rack", "racks"),
+        (three(levels=(3, 2, 3), feature_level=2), "held back at 2 by node 2, so every segment has one", "upgrade"),
+        (three(feature_level=2), "held back at 2, although all nodes support 3", "feature.level.max"),
+        (
+            three(single_copy_topics=["a", "b"], single_copy_topic_count=9),
+            "9 topics have only one copy: a, b and 7 more",
+            "`walrusmq topics alter NAME --replicas 3`",
+        ),
+    ],
+)
+def test_a_cluster_that_could_be_safer_gets_one_warning(cluster, what, advice):
+    (found,) = (each for check in (copies, racks, feature_level) for each in check(cluster) if each.advice)
+    assert found.verdict is Verdict.WARNING
+    assert what in found.what
+    assert advice in found.advice
+
+
+@pytest.mark.parametrize("cluster", [three(), three(in_racks="abc"), three(in_racks="aaa"), DescribeClusterResponse()])
+def test_a_safe_cluster_gets_no_warning(cluster):
+    assert {each.verdict for check in (copies, racks, feature_level) for each in check(cluster)} <= {Verdict.GOOD}
+
+
+def test_a_node_that_has_long_been_dead_should_be_removed():
+    cluster = three()
+    cluster.details[2].state, cluster.details[2].session_age_ms = "dead", 3_600_000
+    (dead,) = states(cluster)
+    assert dead.what == "node 3 is dead, and has been silent for 60 minutes"
+    assert "`walrusmq node remove 3`" in dead.advice

@@ -7,6 +7,7 @@ import json
 import platform
 import resource
 import time
+from collections import Counter
 from collections.abc import AsyncIterator
 from dataclasses import asdict, dataclass
 from enum import StrEnum
@@ -18,11 +19,17 @@ from walrusmq import __version__
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import command, count, json_option, tell
+from walrusmq.cli.copies import outage, shortage, some_of
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.nodes import UP, described
 from walrusmq.cli.terminal import printable
 from walrusmq.client.errors import ClientError, ConnectError
-from walrusmq.protocol.messages.describe_cluster import UNKNOWN, DescribeClusterRequest, DescribeClusterResponse
+from walrusmq.protocol.messages.describe_cluster import (
+    UNKNOWN,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+    NodeDetails,
+)
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.address import address_text
 
@@ -36,6 +43,11 @@ MIN_FREE = 0.05
 """The minimum free space, as a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With a larger difference, timestamps and retention differ visibly from node to node."""
+LONG_DEAD_MS = 300_000
+"""A node that has been dead for this long is hardly restarting. It is the default of ``repair.delay.ms``."""
+USUAL_COPIES = 3
+COPIES_LEVEL = 3
+"""The feature level from which a segment can have several copies."""
 GIB = 1 << 30
 
 
@@ -63,8 +75,8 @@ class Finding:
 async def doctor(as_json: bool, bootstrap: str) -> int:
     """Check this machine and a cluster, and say what to fix.
 
-    This looks at the addresses of all nodes, their versions, clocks and disks, and how many files a broker may open
-    here. The exit code is 1 if there is a problem.
+    This looks at the addresses of all nodes, their versions, clocks, disks and racks, the copies of segments, and how
+    many files a broker may open here. The exit code is 1 if there is a problem.
     """
     findings = []
     async for finding in _findings(bootstrap):
@@ -90,7 +102,13 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
             cluster = await described(admin)
             for problem in cluster.problems:
                 yield Finding(Verdict.WARNING, problem)
-            for finding in (*states(cluster), versions(cluster)):
+            for finding in (
+                *states(cluster),
+                *copies(cluster),
+                *racks(cluster),
+                versions(cluster),
+                *feature_level(cluster),
+            ):
                 yield finding
             for node in (await admin.describe_cluster()).nodes:
                 for finding in await _look_at(admin, node):
@@ -127,15 +145,87 @@ def codecs() -> Finding:
 
 def states(cluster: DescribeClusterResponse) -> list[Finding]:
     """Nodes that are down."""
-    return [
-        Finding(
-            Verdict.BAD,
-            f"node {node.node_id} is {node.state}",
-            "start it, or remove it permanently with `walrusmq node remove`",
+    return [_down(node, cluster) for node in cluster.details if node.state not in UP]
+
+
+def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
+    what, remove = f"node {node.node_id} is {node.state}", f"walrusmq node remove {node.node_id}"
+    if node.node_id in cluster.copies.awaited_nodes:
+        advice = f"start it. If it is gone for good, run `{remove}`, which says if records would be lost"
+        return Finding(Verdict.BAD, f"{what}, and clients wait for it", advice)
+    if node.state == "dead" and node.session_age_ms >= LONG_DEAD_MS:
+        advice = f"unless it is about to return, remove it with `{remove}`, and add another node"
+        return Finding(
+            Verdict.BAD, f"{what}, and has been silent for {node.session_age_ms // 60_000:,} minutes", advice
         )
-        for node in cluster.details
-        if node.state not in UP
-    ]
+    is_spare = node.state == "dead" and cluster.copies.feature_level != UNKNOWN and not outage(cluster.copies)
+    advice = f"start it, or remove it permanently with `{remove}`"
+    return Finding(Verdict.BAD, what, advice + (". Other nodes have copies of all its records" if is_spare else ""))
+
+
+def copies(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Copies that are missing, and topics that could have more."""
+    counted, findings = cluster.copies, []
+    if counted.feature_level == UNKNOWN:
+        return []
+    details = "`walrusmq state TOPIC --all` lists the segments"
+    if what := outage(counted):
+        advice = "start the nodes that are down" if counted.awaited_nodes else "a failover is under way: run this again"
+        topics = some_of(counted.unavailable_topics, counted.unavailable_topic_count)
+        findings.append(Finding(Verdict.BAD, f"{what}, in {topics}", f"{advice}. {details}"))
+    if what := shortage(counted):
+        are_up = all(node.state in UP for node in cluster.details)
+        advice = "the nodes copy them by themselves" if are_up else "start or replace the nodes that are down"
+        topics = some_of(counted.lacking_topics, counted.lacking_topic_count)
+        findings.append(
+            Finding(Verdict.WARNING, f"{what}, in {topics}", f"{advice}. Stop no node until then. {details}")
+        )
+    if not findings and len(cluster.details) > 1:
+        findings.append(Finding(Verdict.GOOD, "every segment has all its copies"))
+    names, total = counted.single_copy_topics, counted.single_copy_topic_count
+    if names and len(cluster.details) >= USUAL_COPIES and counted.feature_level >= COPIES_LEVEL:
+        what = f"{count(total, 'topic')} {'has' if total == 1 else 'have'} only one copy: {some_of(names, total)}"
+        name = names[0] if total == 1 and not names[0].startswith("-") else "NAME"
+        advice = f"one lost disk loses records. Run `walrusmq topics alter {name} --replicas {USUAL_COPIES}`"
+        findings.append(Finding(Verdict.WARNING, what, advice))
+    return findings
+
+
+def racks(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Whether the cluster survives the loss of any rack. Without several racks, there is nothing to check."""
+    nodes = [node for node in cluster.details if node.highest_feature_level != UNKNOWN]
+    named = {node.rack for node in nodes} - {""}
+    findings = []
+    if named and (unnamed := [str(node.node_id) for node in nodes if not node.rack]):
+        what = f"some nodes have a rack, and these have none: {', '.join(unnamed)}"
+        findings.append(Finding(Verdict.WARNING, what, "set broker.rack on every node, so that copies are kept apart"))
+    if len(named) < 2:
+        return findings
+    if crowded := cluster.copies.segments_in_one_rack:
+        what = f"{count(crowded, 'segment')} would lose all copies with one rack"
+        advice = "keep a node of each rack live, and assign partitions to nodes in different racks"
+        findings.append(Finding(Verdict.WARNING, what, advice))
+    voters = Counter(node.rack for node in nodes if node.is_voter)
+    for rack, number in voters.items():
+        if rack and 2 * number >= voters.total():
+            what = f"rack {rack} has {number} of {count(voters.total(), 'voter')}: without it, nothing can be written"
+            findings.append(Finding(Verdict.WARNING, what, "spread the nodes over three racks or more"))
+    return findings or [Finding(Verdict.GOOD, f"copies and voters are spread over {len(named)} racks")]
+
+
+def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
+    """What holds the feature level back: older nodes, even dead ones, or a setting."""
+    level = cluster.copies.feature_level
+    highest = max((node.highest_feature_level for node in cluster.details), default=UNKNOWN)
+    old = [str(node.node_id) for node in cluster.details if UNKNOWN != node.highest_feature_level < highest]
+    if level == UNKNOWN or level >= highest:
+        return []
+    effect = ", so every segment has one copy" if level < COPIES_LEVEL else ""
+    if not old:
+        what = f"the feature level is held back at {level}, although all nodes support {highest}"
+        return [Finding(Verdict.WARNING, what + effect, "unset feature.level.max, once you won't downgrade any more")]
+    what = f"the feature level is held back at {level} by node{'s' if len(old) > 1 else ''} {', '.join(old)}"
+    return [Finding(Verdict.WARNING, what + effect, f"upgrade or remove them, and the level rises to {highest}")]
 
 
 def versions(cluster: DescribeClusterResponse) -> Finding:

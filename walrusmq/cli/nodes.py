@@ -9,11 +9,13 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, json_option, tell
+from walrusmq.cli.copies import outage, shortage
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.tables import show_table
 from walrusmq.client.errors import ConnectError
 from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
+    CopyDetails,
     DescribeClusterRequest,
     DescribeClusterResponse,
     NodeDetails,
@@ -28,7 +30,7 @@ VERSION = 0
 NOT_KNOWN = "-"
 UP = ("live", "draining")
 """The states of nodes that serve clients."""
-HEADINGS = ("ID", "ROLE", "STATE", "HEARD", "CLIENTS", "NODES", "VERSION", "SEGMENTS", "ENTRIES", "DISK")
+HEADINGS = ("ID", "ROLE", "STATE", "HEARD", "CLIENTS", "NODES", "VERSION", "SEGMENTS", "ENTRIES", "DISK", "COPIES")
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 STEP = 1024
 
@@ -42,7 +44,10 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     \b
     HEARD             the time since the node's last heartbeat
     SEGMENTS          the open segments that it leads
-    ENTRIES and DISK  the size of the partitions that it leads
+    ENTRIES and DISK  the size of all its copies of segments
+    COPIES            how many segments it has a copy of
+
+    A line after the table says what lacks copies.
     """
     from walrusmq.client.admin import Admin
 
@@ -52,13 +57,14 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
         click.echo(json.dumps(_as_json(cluster), indent=2))
     else:
         show_table(HEADINGS, [_row(node, cluster.controller_id) for node in cluster.details])
-    for problem in cluster.problems:
+    lacks = [] if as_json else filter(None, [outage(cluster.copies), shortage(cluster.copies)])
+    for problem in (*cluster.problems, *lacks):
         tell(f"walrusmq nodes: {problem}", err=True)
 
 
 async def described(admin: Admin) -> DescribeClusterResponse:
     """Describe any cluster, as far as its brokers allow. Raises Failed."""
-    cluster = await _ask_for_details(admin)
+    cluster = await _ask_for_details(admin, DescribeClusterRequest(include_details=True, include_copies=True))
     if cluster.details:
         return cluster
     brokers = [(each.broker_id, each.host, each.port) for each in cluster.brokers]
@@ -78,18 +84,16 @@ async def walrusmq_nodes(admin: Admin) -> dict[int, NodeDetails]:
     Each command that needs WalrusMQ calls this first, because its requests mean something else to Kafka. There,
     removing a node unregisters a live broker, and a rollover cancels a reassignment.
     """
-    cluster = await _ask_for_details(admin)
+    cluster = await _ask_for_details(admin, DescribeClusterRequest(include_details=True))
     if not cluster.details:
         raise Failed("this command needs WalrusMQ, and the broker is another kind, such as Kafka: use that one's tools")
     return {node.node_id: node for node in cluster.details}
 
 
-async def _ask_for_details(admin: Admin) -> DescribeClusterResponse:
+async def _ask_for_details(admin: Admin, request: DescribeClusterRequest) -> DescribeClusterResponse:
     """Only WalrusMQ sends them. The result is empty if the broker doesn't offer the request."""
     try:
-        cluster: DescribeClusterResponse = await admin.ask(
-            DescribeClusterRequest(include_details=True), version=VERSION
-        )
+        cluster: DescribeClusterResponse = await admin.ask(request, version=VERSION)
     except ConnectError as error:
         if error.reason != ConnectError.VERSION:
             raise
@@ -105,6 +109,19 @@ def _as_json(cluster: DescribeClusterResponse) -> dict[str, Any]:
         "controller_id": _known(cluster.controller_id),
         "nodes": [_node_as_json(node, cluster.controller_id) for node in cluster.details],
         "problems": cluster.problems,
+        "feature_level": _known(cluster.copies.feature_level),
+        "copies": None if cluster.copies.feature_level == UNKNOWN else _copies_as_json(cluster.copies),
+    }
+
+
+def _copies_as_json(copies: CopyDetails) -> dict[str, int]:
+    return {
+        "partitions_without_leader": copies.partitions_without_leader,
+        "partitions_under_min_isr": copies.partitions_under_min_insync,
+        "under_replicated_partitions": copies.under_replicated_partitions,
+        "unreadable_segments": copies.unreadable_segments,
+        "under_replicated_segments": copies.under_replicated_segments,
+        "repair_bytes": copies.repair_bytes,
     }
 
 
@@ -121,6 +138,8 @@ def _node_as_json(node: NodeDetails, controller_id: int) -> dict[str, Any]:
         "segments_led": _known(node.segments_led),
         "entries": _known(node.entries),
         "disk_bytes": _known(node.size_bytes),
+        "copies": _known(node.copies),
+        "rack": node.rack or None,
     }
 
 
@@ -136,6 +155,7 @@ def _row(node: NodeDetails, controller_id: int) -> tuple[str, ...]:
         _count(node.segments_led),
         _count(node.entries),
         _size(node.size_bytes),
+        _count(node.copies),
     )
 
 

@@ -1,4 +1,4 @@
-"""``walrusmq state``: the segments of a partition as JSON, and which node leads each."""
+"""``walrusmq state``: the segments of a partition as JSON, and which nodes lead and hold each."""
 
 from __future__ import annotations
 
@@ -34,16 +34,16 @@ VERSION = 0
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
 async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
-    """Show the segments of a partition, and which node leads each.
+    """Show the segments of a partition, and which nodes lead and hold each.
 
-    This prints JSON: the entries of each sealed segment, the leader of each segment, and the offset at which the open
-    one begins.
+    This prints JSON: the entries of each sealed segment, the leader and the holders of each segment, and the offset at
+    which the open one begins. It also lists the segments that have too few live copies, and those that can't be read.
     """
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        await walrusmq_nodes(admin)
-        states = {each.partition_index: _state(each) for each in await partitions_of(topic, admin)}
+        live = {node_id for node_id, node in (await walrusmq_nodes(admin)).items() if node.state != "dead"}
+        states = {each.partition_index: _state(each, live) for each in await partitions_of(topic, admin)}
     indent = 2 if sys.stdout.isatty() else None
     if all_partitions:
         click.echo(json.dumps(states, indent=indent))
@@ -71,12 +71,21 @@ async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartition
         request.cursor = Cursor(topic_name=topic, partition_index=response.next_cursor.partition_index)
 
 
-def _state(partition: DescribeTopicPartitionsResponsePartition) -> dict[str, Any]:
+def _state(partition: DescribeTopicPartitionsResponsePartition, live: set[int]) -> dict[str, Any]:
     *sealed, last = partition.segments
+    copies = len(partition.replica_nodes)
+    in_sync = [each for each in partition.isr_nodes if each not in partition.offline_replicas]
+    live_copies = {each.segment_id: len(live.intersection(each.members)) for each in sealed if each.size_bytes}
+    live_copies[last.segment_id] = len(in_sync) if partition.leader_id >= 0 else 0
     return {
         "current_segment": last.segment_id,
         "leader_node": last.leader_id,
         "sealed_segments": {str(each.segment_id): each.end_offset - each.first_offset for each in sealed},
         "segment_leaders": {str(each.segment_id): each.leader_id for each in partition.segments},
         "last_sealed_entry_offset": last.first_offset,
+        "copies": copies,
+        "in_sync_nodes": in_sync,
+        "segment_holders": {str(each.segment_id): each.members for each in partition.segments},
+        "under_replicated_segments": [segment_id for segment_id, have in live_copies.items() if 0 < have < copies],
+        "unreadable_segments": [segment_id for segment_id, have in live_copies.items() if not have],
     }

@@ -32,7 +32,32 @@ class History {
   }
 }
 
-export const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History() }
+export const cluster = { topics: new Map(), groups: new Map(), nodes: [], received: new History(), sent: new History(),
+  repaired: new History(), away: new Set(), repairs: new Map() }
+
+export const isLive = nodeId => !cluster.away.has(nodeId) && cluster.nodes.some(node => node.id === nodeId)
+
+/** The copies of a partition's sealed segments that nodes are making now. */
+export const repairsOf = (topic, index) => cluster.repairs.get(`${index}/${topic}`) ?? []
+
+/** "lost" if a sealed segment can't be read, "lacking" if it has too few live copies, or else "". */
+export function shortage(chain, holders, bytes) {
+  const live = holders.filter(isLive).length
+  return !bytes || live >= chain.copies ? "" : live ? "lacking" : "lost"
+}
+
+export const openShortage = chain => !chain.hasLeader ? "lost" : chain.inSync.length < chain.copies ? "lacking" : ""
+
+/** How many segments of a chain have each shortage. A new chain comes whenever that may change. */
+function shortages(chain) {
+  if (!chain.shortages) {
+    const counts = chain.shortages = { lost: 0, lacking: 0, "": 0 }
+    for (const [holders, segments, bytes] of chain.older) counts[shortage(chain, holders, bytes)] += segments
+    for (const segment of chain.sealed) counts[shortage(chain, segment[5], segment[4])]++
+    counts[openShortage(chain)]++
+  }
+  return chain.shortages
+}
 
 /** How many offsets from this one on lie in the segments of a partition. */
 function recordsFrom(offset, { open, gaps }) {
@@ -67,7 +92,7 @@ class Topic {
 
   setEnd(index, id, end, bytes) {
     const chain = this.chains[index]
-    if (chain?.open[0] === id) this.setChain(index, { ...chain, open: [...chain.open.slice(0, 3), end, bytes] })
+    if (chain?.open[0] === id) this.setChain(index, { ...chain, open: [...chain.open.slice(0, 3), end, bytes, chain.open[5]] })
   }
 
   #count(before, after) {
@@ -76,10 +101,13 @@ class Topic {
     this.total.bytes += more.bytes
   }
 
+  /** The size of one copy. */
   get stored() {
     return sum(this.chains.map(({ older, sealed, open }) =>
-      sum(older.map(row => row[3])) + sum(sealed.map(row => row[4])) + open[4]))
+      sum(older.map(row => row[2])) + sum(sealed.map(row => row[4])) + open[4]))
   }
+
+  segmentsThatAre(kind) { return sum(this.chains.map(chain => shortages(chain)[kind])) }
 
   get entries() { return sum(this.chains.map(chain => recordsFrom(chain.start, chain))) }
 
@@ -92,8 +120,11 @@ class Topic {
 export const lagOf = group => sum([...group.committed.keys()].map(name => cluster.topics.get(name)?.lagOf(group) ?? 0))
 
 function takeFacts(facts) {
-  const { time, problems, warnings, nodes, groupsLeftOut } = facts
-  Object.assign(cluster, { time, problems, warnings, nodes, groupsLeftOut })
+  const { time, problems, isFailingOver, warnings, nodes, groupsLeftOut } = facts
+  Object.assign(cluster, { time, problems, isFailingOver, warnings, nodes, groupsLeftOut, away: new Set(facts.away), repairs: new Map() })
+  for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
+    cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])
+  }
   for (const [name, group] of Object.entries(facts.groups)) {
     if (group === null) cluster.groups.delete(name)
     else cluster.groups.set(name, Object.assign(cluster.groups.get(name) ?? { lag: new History() }, group,
@@ -108,6 +139,7 @@ export function remember() {
   }
   for (const group of cluster.groups.values()) group.lag.add(cluster.time, lagOf(group))
   cluster.received.add(cluster.time, sum(cluster.nodes.map(node => node.received ?? 0)))
+  cluster.repaired.add(cluster.time, sum(cluster.nodes.map(node => node.repaired ?? 0)))
   cluster.sent.add(cluster.time, sum(cluster.nodes.map(node => node.sent ?? 0)))
 }
 

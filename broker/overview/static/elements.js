@@ -1,6 +1,12 @@
 // The page's small parts: numbers, names, commands to copy, and line charts.
 
 const CHART = { height: 170, left: 48, top: 10, bottom: 144 }  // in pixels
+const COLOURS = 8
+
+export const $ = id => document.getElementById(id)
+
+/** The class that gives something a node's colour. */
+export const colour = nodeId => `n${(Math.max(nodeId, 1) - 1) % COLOURS + 1}`
 
 /** An element with properties, and with children that are elements or text. */
 export function make(tag, properties = {}, ...children) {

@@ -1,18 +1,14 @@
 // The page of a node: it draws what /live sends. Names and values from the cluster are only ever set as text.
 
 import { cluster, lagOf, remember, sum, takeChange, takePicture } from "/cluster.js"
-import { Chart, command, drawSpark, isolated, make, plural, short, size, spark } from "/elements.js"
+import { $, Chart, colour, command, drawSpark, isolated, make, plural, short, size, spark } from "/elements.js"
+import { INTRODUCTION, Strip } from "/strip.js"
 
 const PARTITIONS_SHOWN = 12   // of each topic, until somebody asks for all
 const TOPICS_SHOWN = 30
 const RETRY_MS = 2000
-const COLOURS = 8
 const SILENCE_MS = 15_000     // a node sends something each second
 const GROUPS_IN_CHART = 5
-
-const $ = id => document.getElementById(id)
-
-const colour = nodeId => `n${(Math.max(nodeId, 1) - 1) % COLOURS + 1}`
 
 /** How a name is typed in a shell. Invisible characters are spelled out, since a terminal would act on them. */
 function quoted(name) {
@@ -31,129 +27,7 @@ function commandLine(words, name, options = "", argument = "") {
 
 const bootstrapOption = () => cluster.bootstrap === "127.0.0.1:9092" ? "" : ` -b ${cluster.bootstrap}`
 
-// ---- The segment map
-
-const INTRODUCTION = "A block is a segment, in the colour of the node that holds it. The last one fills up, and then the next opens on " +
-  "another node. A thin line marks a consumer group's position."
-
-/** One partition: its sealed segments from old to new, and the open one. */
-class Strip {
-  constructor(topic, index) {
-    Object.assign(this, { topic, index, blocks: new Map(), readers: new Map(), chosen: null })
-    this.older = make("span", { className: "older" })
-    this.element = make("div", { className: "strip", tabIndex: 0 }, this.older)
-    this.element.setAttribute("role", "img")
-    this.element.onpointerover = event => this.choose(this.#idOf(event.target.closest(".segment")))
-    this.element.onpointerleave = this.element.onblur = () => this.choose(null)
-    this.element.onkeydown = event => this.#step(event)
-    this.row = make("div", { className: "partition" }, make("span", {}, String(index)), this.element)
-    this.isNew = true
-  }
-
-  draw() {
-    const chain = this.topic.chains[this.index]
-    if (chain !== this.drawn) this.#drawChain(chain)
-    this.#drawReaders(chain)
-  }
-
-  #drawChain(chain) {
-    const { sealed, open, older } = chain
-    const present = new Set([...sealed.map(segment => segment[0]), open[0]])
-    for (const [id, block] of this.blocks) if (!present.has(id)) { block.remove(); this.blocks.delete(id) }
-    for (const [id, holder, first, end, bytes] of sealed) {
-      const block = this.#block(id, holder)
-      block.classList.remove("open", "unused")
-      block.classList.toggle("short", this.#share(end - first, bytes) < .5)
-    }
-    const last = this.#block(open[0], open[1])
-    last.classList.add("open")
-    last.classList.toggle("unused", open[3] === open[2])
-    const share = this.#share(open[3] - open[2], open[4])
-    requestAnimationFrame(() => {
-      last.classList.remove("coming")
-      last.firstChild.style.width = `${share * 100}%`
-    })
-    const count = sum(older.map(row => row[1]))
-    this.older.textContent = count ? `${short(count)} older` : ""
-    this.older.hidden = !count
-    this.element.setAttribute("aria-label", `Partition ${this.index}: ${plural(count + present.size, "segment")}. ` +
-      `Node ${open[1]} leads the open one, which is ${Math.round(share * 100)}% full. Use the arrow keys to move between segments.`)
-    this.drawn = chain
-    this.isNew = false
-    if (this.chosen) this.choose(this.chosen)
-  }
-
-  /** Where groups are, as lines in the blocks. */
-  #drawReaders({ sealed, open }) {
-    const present = new Set()
-    for (const [name, group] of cluster.groups) {
-      const [indexes, offsets] = group.committed.get(this.topic.name) ?? [[]]
-      const offset = offsets?.[indexes.indexOf(this.index)]
-      if (offset === undefined) continue
-      const [id, , first, end] = sealed.find(segment => offset < segment[3]) ?? open
-      if (offset < first) continue  // in one of the older segments
-      if (!this.readers.has(name)) this.readers.set(name, make("u", { title: name }))
-      const line = this.readers.get(name), block = this.blocks.get(id)
-      if (line.parentNode !== block) block.append(line)
-      const share = Math.min(1, (offset - first) / Math.max(end - first, 1))
-      line.style.left = `${100 * share * (id === open[0] ? this.#share(end - first, open[4]) : 1)}%`
-      present.add(name)
-    }
-    for (const [name, line] of this.readers) if (!present.has(name)) { line.remove(); this.readers.delete(name) }
-  }
-
-  /** How full a segment is, from 0 to 1. */
-  #share(entries, bytes) {
-    return Math.min(1, Math.max(entries / this.topic.full[0], bytes / this.topic.full[1]))
-  }
-
-  #block(id, holder) {
-    let block = this.blocks.get(id)
-    if (!block) {
-      block = make("div", {}, make("i"), make("span", {}, String(holder)))
-      // one that comes later slides in, and pushes the others to the left
-      block.className = this.isNew ? "segment" : "segment coming"
-      const after = [...this.blocks.keys()].filter(other => other > id).sort((a, b) => a - b)[0]
-      this.element.insertBefore(block, this.blocks.get(after) ?? null)
-      this.blocks.set(id, block)
-      if (!this.isNew) requestAnimationFrame(() => block.classList.remove("coming"))
-    }
-    if (block.dataset.node !== String(holder)) {
-      block.classList.remove(colour(Number(block.dataset.node)))
-      block.classList.add(colour(holder))
-      block.dataset.node = block.children[1].textContent = holder
-    }
-    return block
-  }
-
-  #idOf(block) {
-    return [...this.blocks].find(([, each]) => each === block)?.[0] ?? null
-  }
-
-  #step(event) {
-    const direction = { ArrowLeft: -1, ArrowRight: 1 }[event.key]
-    if (!direction) return
-    event.preventDefault()
-    const ids = [...this.blocks.keys()].sort((a, b) => a - b)
-    const at = this.chosen === null ? ids.length : ids.indexOf(this.chosen)
-    this.choose(ids[Math.min(ids.length - 1, Math.max(0, at + direction))])
-  }
-
-  choose(id) {
-    this.blocks.get(this.chosen)?.classList.remove("chosen")
-    this.chosen = id
-    this.blocks.get(id)?.classList.add("chosen")
-    $("facts").textContent = id === null ? INTRODUCTION : this.#describe(id)
-  }
-
-  #describe(id) {
-    const { sealed, open } = this.topic.chains[this.index]
-    const [, holder, first, end, bytes] = id === open[0] ? open : sealed.find(segment => segment[0] === id) ?? open
-    const offsets = end > first ? `, offsets ${first.toLocaleString("en")} to ${(end - 1).toLocaleString("en")}` : ""
-    const where = id === open[0] ? `open, led by node ${holder}` : `sealed, on node ${holder}`
-    return `${this.topic.name}/${this.index}, segment ${id}: ${where}. ${plural(end - first, "record")}, ${size(bytes)}${offsets}.`
-  }
-}
+// ---- The topics
 
 /** A topic's card. */
 class Card {
@@ -167,11 +41,13 @@ class Card {
     this.opener.setAttribute("aria-expanded", "false")
     this.spark = spark()
     this.lag = number("lag", "lag")
+    this.lost = make("span", { className: "number bad" })
+    this.lacking = make("span", { className: "number warn" })
     this.partitions = make("div")
     this.rest = make("button", { type: "button", className: "rest", onclick: () => { this.showsAll = true; this.draw() } })
     this.panel = make("div", { className: "panel", hidden: true })
     this.element = make("article", { className: "topic" },
-      make("div", { className: "line" }, make("h3", {}, this.opener), this.spark,
+      make("div", { className: "line" }, make("h3", {}, this.opener), this.lost, this.lacking, this.spark,
         number("records", "records/s"), number("bytes", ""), number("entries", "offsets"), number("stored", "stored"), this.lag),
       this.partitions, this.rest, this.panel)
   }
@@ -185,6 +61,11 @@ class Card {
     const lags = [...cluster.groups.values()].filter(group => group.committed.has(topic.name)).map(group => topic.lagOf(group))
     this.lag.hidden = !lags.length
     numbers.lag.textContent = short(Math.max(0, ...lags))
+    for (const [kind, words] of [["lost", "can't be read"], ["lacking", "with too few copies"]]) {
+      const count = topic.segmentsThatAre(kind)
+      this[kind].hidden = !count || cluster.isFailingOver && !cluster.problems.length
+      this[kind].textContent = `${plural(count, "segment")} ${words}`
+    }
     drawSpark(this.spark, topic.records.series(true))
     const shown = this.showsAll ? topic.chains.length : Math.min(topic.chains.length, PARTITIONS_SHOWN)
     for (let index = 0; index < shown; index++) {
@@ -265,6 +146,9 @@ function drawWelcome(isEmpty, wanted) {
 
 // ---- Everything else
 
+/** Text in which commands stand between backticks. */
+const withCode = text => text.split(/`(walrusmq [\w -]+)`/).map((part, at) => at % 2 ? make("code", {}, part) : part)
+
 /** Show lines of class and text at the top. */
 function showHealth(lines) {
   document.title = lines[0][0] === "bad" ? "(!) WalrusMQ" : "WalrusMQ"
@@ -273,7 +157,7 @@ function showHealth(lines) {
   $("health").dataset.told = told
   $("health").replaceChildren(...lines.map(([className, text]) => {
     const [, group, rest] = text.match(/^Group (.*)( is [\w ]+ behind in .*)$/s) ?? []
-    return make("p", { className }, ...rest ? ["Group ", isolated(group), rest] : [text])
+    return make("p", { className }, ...rest ? ["Group ", isolated(group), rest] : withCode(text))
   }))
 }
 
@@ -283,27 +167,31 @@ function drawHealth() {
   const partitions = sum([...topics.values()].filter(topic => !topic.internal).map(topic => topic.partitions))
   const well = `${warnings.length ? "Serving clients" : "All is well"}: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
   const lines = [...problems.map(text => ["bad", text]), ...warnings.map(text => ["warn", text])]
-  if (!problems.length) lines.unshift(["good", well])
+  if (!problems.length) lines.unshift(cluster.isFailingOver ? ["", "Waiting for a failover…"] : ["good", well])
   showHealth(lines)
   $("where").textContent = `node ${cluster.node} of cluster ${cluster.id}`
   const records = sum([...topics.values()].map(topic => topic.records.rate()))
   const totals = { "records/s": short(records), received: `${size(cluster.received.rate())}/s`, sent: `${size(cluster.sent.rate())}/s`,
     stored: size(sum([...topics.values()].map(topic => topic.stored))) }
+  if (cluster.repairs.size) totals.repair = `${size(cluster.repaired.rate())}/s`
   $("totals").replaceChildren(...Object.entries(totals).map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))))
 }
 
-/** Who holds how much: segments, open ones and bytes by node id. */
+/** By node id: how many partitions it leads, and its copies of segments with their bytes. */
 function holdings() {
   const held = new Map(cluster.nodes.map(node => [node.id, { led: 0, segments: 0, bytes: 0 }]))
-  const add = (id, segments, bytes, led = 0) => {
-    const node = held.get(id)
-    if (node) { node.segments += segments; node.bytes += bytes; node.led += led }
+  const add = (ids, segments, bytes, led = 0) => {
+    for (const id of ids) {
+      const node = held.get(id)
+      if (node) { node.segments += segments; node.bytes += bytes; node.led += led }
+    }
   }
   for (const topic of cluster.topics.values()) {
     for (const { older, sealed, open } of topic.chains) {
-      for (const [id, segments, , bytes] of older) add(id, segments, bytes)
-      for (const [, id, , , bytes] of sealed) add(id, 1, bytes)
-      add(open[1], 1, open[4], topic.internal ? 0 : 1)
+      for (const row of older) add(...row)
+      for (const segment of sealed) add(segment[5], 1, segment[4])
+      add(open[5], 1, open[4])
+      add([open[1]], 0, 0, topic.internal ? 0 : 1)
     }
   }
   return held
@@ -321,16 +209,15 @@ function drawNodes() {
       return make("li", {}, make("button", { type: "button", className: `${colour(id)} ${state}`, onpointerenter: light(true), onpointerleave: light(false),
         onfocus: light(true), onblur: light(false) }, state === "live" ? `node ${id}` : `node ${id}, ${state}`))
     }))
-    document.body.dataset.down = cluster.nodes.filter(node => node.state === "down").map(node => colour(node.id)).join(" ")
   }
   const rows = cluster.nodes.map(node => {
     const { led, segments, bytes } = held.get(node.id)
     const [free, total] = node.disk ?? [0, 0]
     if (!nodeNames.has(node.id)) nodeNames.set(node.id, make("span", { className: `dot ${colour(node.id)}` }, `node ${node.id}`))
-    return [nodeNames.get(node.id), node.controller ? `${node.state}, controller` : node.state,
+    return [nodeNames.get(node.id), [node.state, node.isCatchingUp && "catching up", node.controller && "controller"].filter(Boolean).join(", "),
       led, segments, size(bytes), total ? `${size(free)} of ${size(total)}` : "–", node.connections ?? "–", node.version]
   })
-  drawTable($("nodes"), ["node", "state", "leads", "segments", "holds", "free disk", "connections", "version"], rows)
+  drawTable($("nodes"), ["node", "state", "leads", "copies", "holds", "free disk", "connections", "version"], rows)
   cluster.nodes.forEach(({ id, state }) => nodeNames.get(id).closest("tr").classList.toggle("bad", state === "down" || state === "silent"))
 }
 

@@ -6,7 +6,7 @@ of the same length, which are decoded at once.
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -56,6 +56,18 @@ class GroupActivity:
     committed: list[GroupOffsets] = field(Array(GroupOffsets), "0+")
 
 
+@struct
+class Repair:
+    """A sealed segment that the node is copying. ``source`` is the node that it reads, or -1."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+    source: int = field(Int32, "0+")
+    done_bytes: int = field(Int64, "0+")
+    size_bytes: int = field(Int64, "0+")
+
+
 @message(api_key=10019, kind="response", versions="0", flexible="0+")
 class DescribeActivityResponse:
     """``problems`` say why the node can't serve clients, ``warnings`` what a person should look at.
@@ -77,3 +89,9 @@ class DescribeActivityResponse:
     groups: list[GroupActivity] = field(Array(GroupActivity), "0+")
     groups_left_out: int = field(Int32, "0+")
     """How many groups didn't fit in the response."""
+    is_catching_up: bool = field(Bool, "0+", tag=0)
+    """Whether it has started, and still waits for its copies."""
+    repairs: list[Repair] = field(Array(Repair), "0+", tag=1)
+    repaired_bytes: int = field(Int64, "0+", tag=2)
+    repair_problems: list[str] = field(Array(ErrorText), "0+", tag=3)
+    """Why repairs of the partitions that it leads keep failing."""

@@ -21,7 +21,7 @@ class HeardNode:
 
 @message(api_key=10007, kind="response", versions="0", flexible="0+")
 class DescribeNodeResponse:
-    """``segments_led`` are open ones; entries and bytes are those of all segments in the partitions that it leads.
+    """``segments_led`` are open ones; entries and bytes are those of all its copies of segments.
 
     ``heard`` is empty from a node that isn't the controller.
     """

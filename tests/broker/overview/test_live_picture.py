@@ -73,12 +73,12 @@ async def test_a_down_node_is_reported_with_the_partitions_it_blocks(tmp_path: P
             await events.next()
             await nodes[2].stop()
             told = (await events.next())[1]
-            while told["nodes"][2]["state"] != "down":
+            while not told["problems"]:
                 told = (await events.next())[1]
-            assert (
-                "Node 3 is down: 1 partition can't be written, and its records can't be read. Start it again."
-                in told["problems"]
-            )
+            assert told["problems"] == [
+                "1 partition can't be written and 1 segment can't be read.",
+                "Node 3 is down. Start it again. If it is gone for good, run `walrusmq node remove 3`.",
+            ]
 
 
 async def test_nothing_runs_without_viewers(tmp_path: Path) -> None:

@@ -1,0 +1,189 @@
+"""Counts the partitions and segments that lack copies, for metrics, the overview and commands. No I/O.
+
+Partitions are judged by their `Placement`, so every count agrees with what Metadata tells clients.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import NamedTuple
+
+from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
+from walrusmq.broker.metadata.holders import live_holders
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.members import min_insync, possible_copies
+from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.runtime.time_slicer import Steps
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import SealedSegment
+
+SEGMENTS_PER_STEP = 500
+
+ConfigOf = Callable[[TopicImage], LogConfig]
+
+
+class OpenCopies(NamedTuple):
+    """The copies of a partition's open segment."""
+
+    has_leader: bool
+    replicas: int
+    in_sync: tuple[int, ...]
+    """Metadata's in-sync replicas, without a last one that is offline."""
+    min_insync: int
+    awaited: tuple[int, ...]
+    """The dead nodes without which it stays unwritable. Empty if it is writable, or a rollover will make it so."""
+
+    @property
+    def is_under_replicated(self) -> bool:
+        return len(self.in_sync) < self.replicas
+
+    @property
+    def is_under_min_insync(self) -> bool:
+        return len(self.in_sync) < self.min_insync
+
+
+class Copies:
+    """Judges partitions during one pass over an image. Thousands of them share a few answers."""
+
+    def __init__(self, image: ClusterImage) -> None:
+        self._image = image
+        self._placements = Placements(image)
+        self._known: dict[object, OpenCopies] = {}
+
+    def of_open(self, partition: PartitionImage, config: LogConfig) -> OpenCopies:
+        """The state of the open segment."""
+        key = (
+            partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
+            config.min_insync_replicas, config.allows_unclean_election,
+        )  # fmt: skip
+        known = self._known.get(key)
+        if known is None:
+            placement, needed = self._placements.of(partition), min_insync(self._image, partition, config)
+            known = self._known[key] = OpenCopies(
+                has_leader=placement.leader_id != NO_LEADER,
+                replicas=len(placement.replica_nodes),
+                in_sync=tuple(filter(self._image.is_live, placement.isr_nodes)),
+                min_insync=needed,
+                awaited=self._awaited(partition, config, needed),
+            )
+        return known
+
+    def _awaited(self, partition: PartitionImage, config: LogConfig, needed: int) -> tuple[int, ...]:
+        image, members = self._image, partition.open.members
+        dead = tuple(each for each in members if each in image.nodes and not image.is_live(each))
+        if not any(map(image.is_live, members)):
+            return dead
+        can_close = config.allows_unclean_election or any(map(image.is_live, image.witnesses(partition)))
+        if dead and image.is_fenced(partition) and not can_close:
+            return dead
+        if len(image.live_nodes) < needed:
+            return tuple(node.id for node in image.nodes.values() if not node.is_live)
+        return ()
+
+
+class Alike(NamedTuple):
+    """Sealed segments of a partition that have the same holders. ``example`` is one of them."""
+
+    example: SealedSegment
+    segments: int
+    size_bytes: int
+
+
+def by_holders(sealed: list[SealedSegment]) -> Iterator[list[Alike]]:
+    """The segments that have bytes, in steps. The list may change between steps."""
+    left = iter(sealed if len(sealed) <= SEGMENTS_PER_STEP else list(sealed))
+    for _ in range(0, len(sealed), SEGMENTS_PER_STEP):
+        groups: dict[tuple[int, ...], list[SealedSegment]] = {}
+        for segment in islice(left, SEGMENTS_PER_STEP):
+            if segment.size_bytes:
+                groups.setdefault(segment.members, []).append(segment)
+        yield [Alike(each[0], len(each), sum([segment.size_bytes for segment in each])) for each in groups.values()]
+
+
+@dataclass(slots=True)
+class CopyCounts:
+    """The whole cluster's. Partitions are counted by their open segments, and ``segments`` are sealed ones."""
+
+    partitions_without_leader: int = 0
+    partitions_under_min_insync: int = 0
+    under_replicated_partitions: int = 0
+    unwritable_partitions: int = 0
+    """Those without a leader, or under ``min.insync.replicas``."""
+    unwritable_group_partitions: int = 0
+    """Those of them that store consumer groups."""
+    unreadable_segments: int = 0
+    under_replicated_segments: int = 0
+    """Those that can be read, but have too few live copies."""
+    repair_bytes: int = 0
+    """The size of the copies that they lack."""
+    segments_in_one_rack: int = 0
+    """Open and sealed segments with several copies in a single rack, although the cluster has others."""
+    awaited_nodes: set[int] = field(default_factory=set)
+    """The dead nodes that partitions and unreadable segments wait for."""
+    lacking_topics: dict[str, None] = field(default_factory=dict)
+    unavailable_topics: dict[str, None] = field(default_factory=dict)
+    """Those of them that can't be fully written or read."""
+    single_copy_topics: dict[str, None] = field(default_factory=dict)
+    """The topics with a partition that is meant to have only one copy."""
+    held_segments: Counter[int] = field(default_factory=Counter)
+    """By node: the open segments that it is a member of, and the sealed ones that it holds, unless they are empty."""
+
+
+def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
+    """One pass over all partitions and segments."""
+    counts, copies = CopyCounts(), Copies(image)
+    placed: Counter[tuple[int, ...]] = Counter()
+    possible: dict[int, int] = {}
+    for topic in list(image.topics.values()):
+        config = config_of(topic)
+        for partition in topic.partitions:
+            wanted = possible.get(partition.copies)
+            if wanted is None:
+                wanted = possible[partition.copies] = possible_copies(image, partition.copies)
+            if partition.copies == 1:
+                counts.single_copy_topics[topic.name] = None
+            opened = copies.of_open(partition, config)
+            if opened.is_under_replicated or not opened.has_leader:
+                _count_open(counts, topic, opened)
+            placed[partition.open.members] += 1
+            for step in by_holders(partition.sealed) if partition.sealed else ():
+                for alike in step:
+                    placed[alike.example.members] += alike.segments
+                    if (live := len(live_holders(image, alike.example))) < wanted:
+                        _count_sealed(counts, topic, alike, live, wanted)
+                yield
+            yield
+    racks = {node.id: node.rack for node in image.nodes.values()}
+    has_racks = len(set(racks.values()) - {None}) > 1
+    for members, segments in placed.items():
+        counts.held_segments.update(dict.fromkeys(members, segments))
+        used = set(map(racks.get, members))
+        if has_racks and len(members) > 1 and len(used) == 1 and None not in used:
+            counts.segments_in_one_rack += segments
+    return counts
+
+
+def _count_open(counts: CopyCounts, topic: TopicImage, opened: OpenCopies) -> None:
+    counts.lacking_topics[topic.name] = None
+    counts.under_replicated_partitions += opened.is_under_replicated
+    counts.partitions_under_min_insync += opened.is_under_min_insync
+    counts.partitions_without_leader += not opened.has_leader
+    if opened.is_under_min_insync or not opened.has_leader:
+        counts.unavailable_topics[topic.name] = None
+        counts.unwritable_partitions += 1
+        counts.unwritable_group_partitions += is_internal(topic.name)
+        counts.awaited_nodes.update(opened.awaited)
+
+
+def _count_sealed(counts: CopyCounts, topic: TopicImage, alike: Alike, live: int, wanted: int) -> None:
+    counts.lacking_topics[topic.name] = None
+    if live:
+        counts.under_replicated_segments += alike.segments
+        counts.repair_bytes += (wanted - live) * alike.size_bytes
+    else:
+        counts.unavailable_topics[topic.name] = None
+        counts.unreadable_segments += alike.segments
+        counts.awaited_nodes.update(alike.example.members)

@@ -1,0 +1,150 @@
+"""Whether a node that has just started has its copies again, so that the next node can be stopped safely.
+
+It waits only for copies that the cluster can give it now, and never for a node that is down. Once it has caught up,
+that holds until it stops.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies, by_holders
+from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.holders import live_holders, wanted_holders
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.members import possible_copies, wanted_members
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.time_slicer import Steps
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import SealedSegment
+
+logger = logging.getLogger("walrusmq.node")
+
+LOOK_AGAIN_S = 0.1
+PAUSE_FACTOR = 10
+"""The pause after a look is at least this many times as long as the look, which grows with the cluster."""
+PATIENCE_S = 120.0
+"""After ``replica.rejoin.ms`` and this long without progress, the node gives up, or it might stay unready for good."""
+CHECKING = "checking its copies of segments"
+
+
+@dataclass(slots=True)
+class Lacking:
+    """The copies that a node should have, and can get."""
+
+    open_segments: int = 0
+    sealed_segments: int = 0
+    size_bytes: int = 0
+    """That of the sealed ones."""
+
+
+def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[Lacking]:
+    """Count the segments that have too few copies, and want this node for one."""
+    lacking, copies = Lacking(), Copies(image)
+    for topic in list(image.topics.values()):
+        config = config_of(topic)
+        for partition in topic.partitions:
+            yield
+            opened = copies.of_open(partition, config)
+            if opened.awaited or opened.replicas == 1:
+                continue
+            if not opened.has_leader or (
+                opened.is_under_replicated and node_id not in opened.in_sync and _is_wanted(node_id, image, partition)
+            ):
+                lacking.open_segments += 1
+            for step in by_holders(partition.sealed):
+                for alike in step:
+                    if _is_owed(node_id, image, partition, alike.example, config):
+                        lacking.sealed_segments += alike.segments
+                        lacking.size_bytes += alike.size_bytes
+                yield
+    return lacking
+
+
+def _is_wanted(node_id: int, image: ClusterImage, partition: PartitionImage) -> bool:
+    leader, preferred = partition.open.leader, (*partition.assigned, *partition.open.members)
+    count = possible_copies(image, partition.copies)
+    return image.is_live(leader) and node_id in wanted_members(image, leader, count, preferred)
+
+
+def _is_owed(
+    node_id: int, image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig
+) -> bool:
+    """A copy that merely replaces that of a dead node isn't owed. Otherwise all nodes might be unready at once."""
+    if node_id in segment.members or not live_holders(image, segment):
+        return False
+    staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.members)
+    is_short = staying < possible_copies(image, partition.copies)
+    return is_short and node_id in wanted_holders(image, partition, segment, config)
+
+
+class CatchingUp:
+    """Used on the event loop."""
+
+    def __init__(self, node: Services, is_checking_files: Callable[[], bool]) -> None:
+        """While ``is_checking_files``, the metadata may still name this node for copies that it has lost."""
+        self._node = node
+        self._is_checking_files = is_checking_files
+        self._tasks = Tasks(logger)
+        self.waits_for: list[str] = []
+        """One line each. Empty once the node has caught up."""
+        self.has_given_up = False
+        """Whether the node counts as ready, although it still waits."""
+
+    def start(self) -> None:
+        """Call this just before the node serves. A single node has nothing to wait for."""
+        image = self._node.image
+        if len(image.nodes) > 1 and image.feature_level >= COPIES_LEVEL and image.topics:
+            self.waits_for = [CHECKING]
+            self._tasks.run(self._watch(), "waiting for this node's copies")
+
+    async def stop(self) -> None:
+        """Stop looking."""
+        await self._tasks.end()
+
+    async def _watch(self) -> None:
+        node, clock = self._node, self._node.clock
+        progress_s, fewest, repaired_bytes = clock.monotonic(), float("inf"), 0
+        while True:
+            began_s = clock.monotonic()
+            self.waits_for, count = await self._look()
+            if not self.waits_for:
+                return
+            now_s = clock.monotonic()
+            if count < fewest or node.metrics.repaired_bytes > repaired_bytes or not node.store.shared.lease.is_valid:
+                progress_s, fewest, repaired_bytes = now_s, count, node.metrics.repaired_bytes
+            elif not self.has_given_up and now_s - progress_s > PATIENCE_S + node.settings.replica_rejoin_ms / 1000:
+                self.has_given_up = True
+                logger.warning(
+                    "this node now counts as ready, but it has made no progress for %.0f s, and is still %s. "
+                    "Run `walrusmq doctor` before you stop another node",
+                    now_s - progress_s, "; ".join(self.waits_for),
+                )  # fmt: skip
+            await asyncio.sleep(max(LOOK_AGAIN_S, PAUSE_FACTOR * (now_s - began_s)))
+
+    async def _look(self) -> tuple[list[str], float]:
+        """What the node waits for, and how many segments that is."""
+        node, me = self._node, self._node.me.node_id
+        if not node.image.is_live(me):
+            return [CHECKING], float("inf")
+        lines = [CHECKING] if self._is_checking_files() else []
+        if node.me.replaces is not None:  # until it is gone, its segments don't want this node
+            old = node.image.nodes.get(node.me.replaces[0])
+            if old is not None and old.incarnation == node.me.replaces[1] and not old.is_leaving:
+                lines.append(f"waiting for the removal of node {old.id}, which it replaces")
+        is_complete = not lines
+        lacking = await node.slicer.run(lacking_on(me, node.image, node.led.log_config))
+        if lacking.open_segments:
+            lines.append(f"waiting to be an in-sync replica of {_counted(lacking.open_segments, 'partition')}")
+        if lacking.sealed_segments:
+            segments = _counted(lacking.sealed_segments, "sealed segment")
+            lines.append(f"waiting for copies of {segments} ({lacking.size_bytes / 1e6:,.1f} MB)")
+        return lines, lacking.open_segments + lacking.sealed_segments if is_complete else float("inf")
+
+
+def _counted(number: int, thing: str) -> str:
+    return f"{number:,} {thing}{'' if number == 1 else 's'}"

@@ -1,0 +1,106 @@
+"""/readyz waits for a restarted node's copies, and for nothing else."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+from support.embedded_clusters import again, leading, put, roll, three_nodes
+from support.live_events import get
+from support.made_up_images import image_with
+from support.waiting import until
+
+from walrusmq import Admin
+from walrusmq.broker.monitoring import catching_up
+from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.log_config import LogConfig
+
+NEVER_MS = 3_600_000
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        pytest.param({"sealed": [(1, 2, 3)]}, (0, 0), id="it has everything"),
+        pytest.param({"members": (1, 2), "sealed": [(1, 2), (1, 2, 3), (2, 1)]}, (1, 2), id="it has missed some"),
+        pytest.param({"restarted": [3]}, (1, 0), id="its membership has ended"),
+        pytest.param({"members": (3, 1, 2), "restarted": [3]}, (1, 0), id="its segment awaits a failover"),
+        pytest.param({"members": (3,), "copies": 1, "restarted": [3]}, (0, 0), id="one copy"),
+        pytest.param({"members": (1, 2, 4), "sealed": [(1, 2, 4)], "nodes": 4}, (0, 0), id="others have the copies"),
+        pytest.param({"members": (1, 3), "sealed": [(1, 3)], "dead": [2]}, (0, 0), id="a dead node lacks them"),
+        pytest.param({"sealed": [(2,)], "dead": [2]}, (0, 0), id="a dead node has the only copy"),
+        pytest.param({"members": (1, 2), "sealed": [(2,)], "dead": [1], "wiped": [2]}, (0, 0), id="no witness is live"),
+        pytest.param({"sealed": [(1, 4, 5)], "nodes": 5, "dead": [4, 5]}, (0, 0), id="it would replace dead nodes"),
+        pytest.param({"members": (1, 2), "leaving": [3]}, (0, 0), id="it is leaving"),
+    ],
+)
+def test_what_node_3_waits_for(facts, expected):
+    lacking = run_to_end(catching_up.lacking_on(3, image_with(**facts), lambda _: LogConfig()))
+    assert (lacking.open_segments, lacking.sealed_segments) == expected
+
+
+def chain(node):
+    return node.image.topics_by_name["t"].partitions[0]
+
+
+async def fill(nodes):
+    async with Admin(nodes[0].bootstrap_servers) as admin:
+        await admin.create_topic("t", configs={"retention.ms": "-1"})
+    await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+    await put(nodes, "t", b"x")
+    await roll(nodes, "t", 1)
+
+
+async def without(node, others):
+    await node.stop()
+    await until(lambda: all(node.node_id not in chain(each).open.members for each in others))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loses_files", [False, True])
+async def test_a_restarted_node_is_ready_once_it_has_its_copies_and_then_stays_ready(tmp_path, loses_files):
+    async with three_nodes(tmp_path, replica_rejoin_ms=500) as (one, two, three):
+        await fill([one, two, three])
+        await without(three, [one, two])
+        await put([one, two], "t", b"missed")
+        await roll([one, two], "t", leading([one, two], "t").node_id)
+        if loses_files:
+            shutil.rmtree(tmp_path / "3" / "topics")
+        async with again(three) as three:
+            assert three.monitoring.readiness.unready()
+            assert not three.monitoring.readiness.reasons()
+            await until(lambda: not three.monitoring.readiness.unready())
+            assert 3 in three.image.current_members(chain(three))
+            written = [segment for segment in chain(three).sealed if segment.size_bytes]
+            assert [3 in segment.members for segment in written] == [True, True]
+            sizes = [path.stat().st_size for path in (tmp_path / "3" / "topics").glob("*-0/*.log")]
+            assert sum(sizes) == sum(segment.size_bytes for segment in written)
+            await without(two, [one, three])
+            assert [(await get(node, "/readyz"))[0] for node in (one, three)] == [200, 200]
+
+
+@pytest.mark.slow
+async def test_a_node_says_what_it_waits_for_and_gives_up_without_progress(tmp_path, monkeypatch, caplog):
+    waiting = "waiting to be an in-sync replica of 1 partition"
+    async with three_nodes(tmp_path, replica_rejoin_ms=NEVER_MS) as (one, two, three):
+        await fill([one, two, three])
+        await without(three, [one, two])
+        async with again(three, replica_rejoin_ms=0) as three:
+            await until(lambda: three.monitoring.readiness.unready() == [waiting])
+            assert (await get(three, "/readyz"))[::2] == (503, f"{waiting}\n")
+            assert {"walrus_ready 1.0", "walrus_catching_up 1.0"} <= set((await get(three, "/metrics"))[2].splitlines())
+            monkeypatch.setattr(catching_up, "PATIENCE_S", 0)
+            await until(lambda: not three.monitoring.readiness.unready())
+            assert (await get(three, "/readyz"))[::2] == (200, f"ready\nwarning: it is still {waiting}\n")
+    assert "this node now counts as ready, but it has made no progress" in caplog.text
+
+
+@pytest.mark.slow
+async def test_two_nodes_get_ready_while_the_third_stays_down(tmp_path):
+    async with three_nodes(tmp_path, replica_rejoin_ms=NEVER_MS) as nodes:
+        await fill(nodes)
+        await without(nodes[2], nodes[:2])
+        await nodes[1].stop()
+        async with again(nodes[1]) as two:
+            await until(lambda: not two.monitoring.readiness.unready() and not nodes[0].monitoring.readiness.unready())
+            assert sorted(two.image.current_members(chain(two))) == [1, 2]

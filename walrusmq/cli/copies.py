@@ -1,0 +1,32 @@
+"""What ``nodes`` and ``doctor`` say about partitions and segments that lack copies."""
+
+from __future__ import annotations
+
+from walrusmq.cli.commands import count
+from walrusmq.protocol.messages.describe_cluster import CopyDetails
+
+
+def outage(copies: CopyDetails) -> str:
+    """What can't be written or read. Empty if everything can."""
+    unreadable = copies.unreadable_segments + copies.partitions_without_leader
+    parts = (
+        [f"{count(copies.unwritable_partitions, 'partition')} can't be written"] if copies.unwritable_partitions else []
+    )
+    parts += [f"{count(unreadable, 'segment')} can't be read"] if unreadable else []
+    return ", and ".join(parts)
+
+
+def shortage(copies: CopyDetails) -> str:
+    """What still works, but with too few copies. Empty if nothing does."""
+    partitions = copies.under_replicated_partitions - copies.unwritable_partitions
+    segments = copies.under_replicated_segments
+    parts = [count(partitions, "partition")] if partitions > 0 else []
+    parts += (
+        [f"{count(segments, 'sealed segment')} ({copies.repair_bytes / 2**20:,.1f} MiB to copy)"] if segments else []
+    )
+    return f"copies are missing for {' and '.join(parts)}" if parts else ""
+
+
+def some_of(names: list[str], total: int) -> str:
+    """The names, which are the first of ``total``."""
+    return ", ".join(names) + (f" and {total - len(names):,} more" if total > len(names) else "")
