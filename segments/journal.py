@@ -65,6 +65,7 @@ class Journal:
         self._folders: dict[OpenLog, tuple[str, ...]] = {}
         """The folder syncs that the journal stands in for."""
         self._is_failing = False
+        self._needs_replay = False
         self.has_files = False
         """Whether it has been written since the start."""
         self.is_in_use = False
@@ -77,6 +78,7 @@ class Journal:
         self._folder = topics_folder
         self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
         self._logs = {file: set() for file in self._turns}
+        self._needs_replay = True
         found = load_journal(self._turns)
         replayed: set[bytes] = set()
         if found and not is_outdated:
@@ -91,7 +93,7 @@ class Journal:
         for file in self._turns:  # the older one first: the other may make some of its entries void
             file.remove()
         self._turns[1].begin(1)
-        self.is_in_use = True
+        self.is_in_use, self._needs_replay = True, False
 
     def _replay(self, log: JournaledLog, replayed: set[bytes]) -> None:
         try:
@@ -199,12 +201,12 @@ class Journal:
                 file.remove()
         except OSError as error:
             logger.warning("the journal couldn't be emptied, so the next start replays it: %s", error)
-            return False
+            self._needs_replay = True
         finally:
             self.is_in_use = self.has_files = False
             for file in self._turns:
                 file.close()
-        return not self._unreplayed
+        return not self._needs_replay
 
     def _write(self, entries: bytes) -> bool:
         file = self._turns[1]

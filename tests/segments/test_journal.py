@@ -173,6 +173,7 @@ async def test_a_failed_sync_of_a_log_loses_nothing_that_the_journal_has_acknowl
         await node.roll(0)
     else:
         await node.store.stop()
+        await node.store.stop()
         assert (node.folder / MARKER_FILE).exists() == (failures == 1)
     assert node.store.counters.failed_syncs == 1
     await survives_a_power_loss(node)
