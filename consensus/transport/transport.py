@@ -18,7 +18,14 @@ from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
-from walrusmq.consensus.transport.errors import PeerUnreachable, PortClosed, ResponseTimedOut, TransportError
+from walrusmq.consensus.transport.errors import (
+    OtherCluster,
+    OtherNode,
+    PeerUnreachable,
+    PortClosed,
+    ResponseTimedOut,
+    TransportError,
+)
 from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
 from walrusmq.consensus.transport.link import Link
@@ -173,13 +180,13 @@ class Transport:
         return [node_id for node_id in self._links if not self.is_up(node_id)]
 
     async def is_gone(self, node_id: int) -> bool:
-        """Whether the node's process has ended: its port refuses a connection now, and no older one is left."""
+        """Whether the node's process has ended: no connection is left, and its port is closed or is another node's."""
         links = self._links.get(node_id)
         if links is None or self.is_up(node_id):
             return False
         try:
-            (await self._dial(links[Purpose.CONTROL].last_address, Purpose.JOIN, NO_NODE)).abort()
-        except PortClosed:
+            (await self._dial(links[Purpose.CONTROL].last_address, Purpose.JOIN, node_id)).abort()
+        except (PortClosed, OtherNode, OtherCluster):
             return not self.is_up(node_id) and not self._acceptor.is_connected(node_id)
         except TransportError as error:
             logger.debug("probing node %d: %s", node_id, error)

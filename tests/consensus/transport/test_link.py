@@ -368,3 +368,16 @@ async def test_every_other_dial_goes_to_the_known_address_whatever_is_announced(
     await link.ended()
     assert all(known in pair for pair in pairwise(tried))
     assert tried[1:20:2] == [Address("127.0.0.1", 1000 + n) for n in range(1, 20, 2)]
+
+
+async def test_a_node_is_gone_if_its_port_is_closed_or_another_node_has_it() -> None:
+    one, other = await cluster(2)
+    assert not await one.transport.is_gone(2)
+    await other.stop()
+    await until(lambda: not one.transport.is_up(2) and not one.transport._acceptor.is_connected(2))
+    assert await one.transport.is_gone(2)
+    third = Node(3)
+    third.transport = third._make(other.address)
+    await third.start()
+    assert await one.transport.is_gone(2)
+    await stop_all([one, third])
