@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 MAX_DOUBLINGS = 5
@@ -25,6 +26,7 @@ class Rejoins:
         """A node has registered. What its previous incarnation did doesn't count."""
         self._started_s[node_id] = now_s
         self._rests_until_s.pop(node_id, None)
+        self._failures.pop(node_id, None)
 
     def forgive(self) -> None:
         """This node was the one that was cut off."""
@@ -34,6 +36,10 @@ class Rejoins:
     def failed(self, node_id: int, now_s: float) -> None:
         """A node has lagged, or has refused bytes or a segment. Failures during its rest count as one."""
         if now_s < self._rests_until_s.get(node_id, now_s):
+            return
+        proven_s = self._started_s.get(node_id, -math.inf) + self._rejoin_s()
+        if now_s < proven_s:  # it may still be connecting, or checking its files
+            self._rests_until_s[node_id] = proven_s
             return
         count, rested_s = self._failures.get(node_id, (0, now_s))
         count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)

@@ -27,3 +27,12 @@ def test_a_node_that_has_started_may_be_chosen_but_causes_no_rollover_yet() -> N
     rejoins.failed(2, 0.0)
     rejoins.started(2, 1.0)
     assert (rejoins.resting(2.0), rejoins.unproven(10.5), rejoins.unproven(11.0)) == (set(), {2}, set())
+
+
+def test_failures_before_and_right_after_a_restart_do_not_delay_the_return() -> None:
+    rejoins = Rejoins(lambda: 10.0)
+    for now_s in (0, 10, 30):
+        rejoins.failed(2, now_s)
+    rejoins.started(2, 31.0)
+    assert rest_s(rejoins, 35) == 6
+    assert rest_s(rejoins, 50) == 10
