@@ -376,6 +376,7 @@ class Admin(Blocking[client.Admin]):
     create_topic = waiting(client.Admin.create_topic)
     delete_topic = waiting(client.Admin.delete_topic)
     add_partitions = waiting(client.Admin.add_partitions)
+    alter_replicas = waiting(client.Admin.alter_replicas)
     describe_configs = waiting(client.Admin.describe_configs)
     alter_configs = waiting(client.Admin.alter_configs)
     find_offsets = waiting(client.Admin.find_offsets)

@@ -8,9 +8,8 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.gateway.context import GatewayContext, changed
 from walrusmq.broker.gateway.link import NoResponse
-from walrusmq.broker.groups.offsets import partition_for
+from walrusmq.broker.groups.offsets_log import offsets_partition
 from walrusmq.broker.metadata.commands import ResourceType
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY, offset_commit, offset_fetch
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsResponse, DescribeLogDirsResult
@@ -23,10 +22,13 @@ FIRST_OFFSET_FETCH_WITH_GROUPS = 8
 
 
 def _coordinator(group_id: str, context: GatewayContext) -> int:
-    topic = context.node.image.topics_by_name.get(OFFSETS_TOPIC)
-    if topic is None:
-        return context.node.me.node_id
-    return topic.partitions[partition_for(group_id, len(topic.partitions))].open.leader
+    partition = offsets_partition(context.node.image, group_id)
+    return context.node.me.node_id if partition is None else partition.open.leader
+
+
+async def _ask_coordinator(request: Any, context: GatewayContext) -> Any:
+    await context.node.failovers.wait_for(offsets_partition(context.node.image, request.group_id))
+    return await context.ask(_coordinator(request.group_id, context), request)
 
 
 def _response_class(request: Any) -> Any:
@@ -35,13 +37,13 @@ def _response_class(request: Any) -> Any:
 
 async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
     """Forward a request about one group, whose response has one error code."""
-    response = await context.ask(_coordinator(request.group_id, context), request)
+    response = await _ask_coordinator(request, context)
     return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
 
 async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, context: GatewayContext) -> Any:
     """Forward OffsetCommit, which has an error code for each partition."""
-    response = await context.ask(_coordinator(request.group_id, context), request)
+    response = await _ask_coordinator(request, context)
     if not isinstance(response, NoResponse):
         return response
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE if response.was_sent else NO_COORDINATOR

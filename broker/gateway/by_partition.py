@@ -40,7 +40,7 @@ class Scatter:
 
     async def ask(self, request: Any, entries: Iterable[Entry]) -> None:
         """Get a result for each entry. ``request`` has the fields that are the same for all nodes."""
-        run = self._context.slicer.run
+        run, upstreams = self._context.slicer.run, self._context.links.upstreams
         for pause_s in (*RETRY_PAUSES_S, None):
             shares = await run(self.by_leader(entries))
             requests = {node_id: await run(self.request(request, share)) for node_id, share in shares.items()}
@@ -49,8 +49,9 @@ class Scatter:
                 moved += await run(self.take(node_id, shares[node_id], response))
             if not moved or pause_s is None:
                 return
-            self._context.links.upstreams.retries += len(moved)
+            upstreams.retries += len(moved)
             entries = moved
+            await self._context.node.failovers.wait(filter(None, (upstreams.partition(*key) for key, _ in moved)))
             await asyncio.sleep(pause_s)
 
     def by_leader(self, entries: Iterable[Entry]) -> Steps[dict[int, list[Entry]]]:
@@ -74,11 +75,7 @@ class Scatter:
     def take(self, node_id: int, share: list[Entry], response: Any) -> Steps[list[Entry]]:
         """Store a node's results, and return the entries that it doesn't lead."""
         if isinstance(response, NoResponse):
-            self.unreachable.add(node_id)
-            for key, _ in share:
-                self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
-                yield
-            return []
+            return (yield from self._take_failure(node_id, share))
         moved = set()
         for key, result in self._shape.results(response):
             self.results[key] = result
@@ -86,6 +83,20 @@ class Scatter:
                 moved.add(key)
             yield
         return [entry for entry in share if entry[0] in moved] if moved else []
+
+    def _take_failure(self, node_id: int, share: list[Entry]) -> Steps[list[Entry]]:
+        """Return the entries that another node leads by now, or is about to."""
+        upstreams, moved = self._context.links.upstreams, []
+        for entry in share:
+            key = entry[0]
+            self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            segment = upstreams.open_segment(*key)
+            if upstreams.is_failing_over(*key) or (segment is not None and segment.leader != node_id):
+                moved.append(entry)
+            else:
+                self.unreachable.add(node_id)
+            yield
+        return moved
 
 
 def by_topic(entries: Iterable[Entry], new_topic: Callable[[Any, list[Any]], Any]) -> Steps[list[Any]]:

@@ -49,6 +49,10 @@ BATCH_OVERHEAD_BYTES = 500
 #: The errors for batches whose node is down: certainly not written, and perhaps written.
 NOT_WRITTEN = ErrorCode.NOT_LEADER_OR_FOLLOWER
 PERHAPS_WRITTEN = ErrorCode.REQUEST_TIMED_OUT
+#: A node's errors for a batch that a failover may keep or drop.
+UNKNOWN_OUTCOMES = frozenset({PERHAPS_WRITTEN, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
+#: How often a lane looks for its partition's new leader during a failover.
+FAILOVER_POLL_S = 0.02
 
 _INT32 = Struct(">i")
 _NO_HINT = LeaderIdAndEpoch()
@@ -120,6 +124,7 @@ class _Lane:
     is_confirmed: bool = False
     """Whether the node on that link has stored a batch in that epoch."""
     gap: _Gap | None = None
+    awaits_leader: bool = False
 
 
 class Lanes:
@@ -223,6 +228,8 @@ class Lanes:
             self._refuse(lane.waiting.popleft(), NOT_WRITTEN, "an earlier batch of this producer failed")
             if not lane.waiting:
                 return None
+        if (lane.link is None or lane.link.failure is not None) and self._waits_for_failover(lane):
+            return None
         link = self._links.to(segment.leader)
         if link is lane.link and segment.leader_epoch == lane.leader_epoch:
             return link if lane.is_confirmed or not lane.in_flight else None
@@ -230,6 +237,17 @@ class Lanes:
             return None
         lane.link, lane.leader_epoch, lane.is_confirmed = link, segment.leader_epoch, False
         return link
+
+    def _waits_for_failover(self, lane: _Lane) -> bool:
+        """An error would make the client back off for longer than a failover takes."""
+        if not lane.awaits_leader and self._links.upstreams.is_failing_over(lane.topic, lane.index):
+            lane.awaits_leader = True
+            asyncio.get_running_loop().call_later(FAILOVER_POLL_S, self._look_for_leader, lane)
+        return lane.awaits_leader
+
+    def _look_for_leader(self, lane: _Lane) -> None:
+        lane.awaits_leader = False
+        self._node.slicer.schedule(partial(self._advance, [lane]))
 
     def _is_behind_gap(self, batch: _Batch, gap: _Gap) -> bool:
         """Whether the batch would overtake one that failed. If not, the gap is forgotten.
@@ -299,6 +317,8 @@ class Lanes:
         lane.is_confirmed = not outcome.error_code
         if lane.refused:
             self._give_up_refused(lane)
+        if outcome.error_code in UNKNOWN_OUTCOMES:
+            self._leave_gap(batch)
         self._count_down(batch.request)
 
     def _retry_later(self, lane: _Lane) -> None:
@@ -358,4 +378,4 @@ class Lanes:
 def _without_acks(response: ProduceResponse) -> object:
     """Kafka reports an error with acks=0 by closing the connection. So does the gateway, unless a node is down."""
     codes = {outcome.error_code for topic in response.responses for outcome in topic.partition_responses}
-    return CLOSE_CONNECTION if codes - {ErrorCode.NONE, NOT_WRITTEN, PERHAPS_WRITTEN} else NO_RESPONSE
+    return CLOSE_CONNECTION if codes - {ErrorCode.NONE, NOT_WRITTEN, *UNKNOWN_OUTCOMES} else NO_RESPONSE

@@ -11,7 +11,8 @@ import asyncio
 from walrusmq.broker.cluster.registration import CLIENT_LISTENER, NETWORK_ADDRESS
 from walrusmq.broker.gateway.link import Link, Upstream
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.image import TopicKey
+from walrusmq.broker.metadata.commands import EndSession
+from walrusmq.broker.metadata.image import PartitionImage, TopicKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.sockets import is_wildcard
@@ -40,8 +41,18 @@ class Upstreams:
 
     def open_segment(self, topic: TopicKey, index: int) -> OpenSegment | None:
         """The segment that says who leads a partition; None if there is no such partition."""
+        partition = self.partition(topic, index)
+        return None if partition is None else partition.open
+
+    def partition(self, topic: TopicKey, index: int) -> PartitionImage | None:
+        """The partition in the image, if there is one."""
         known = self._node.image.topic(topic)
-        return known.partitions[index].open if known is not None and 0 <= index < len(known.partitions) else None
+        return known.partitions[index] if known is not None and 0 <= index < len(known.partitions) else None
+
+    def is_failing_over(self, topic: TopicKey, index: int) -> bool:
+        """Whether the partition is about to get a new leader."""
+        partition = self.partition(topic, index)
+        return partition is not None and self._node.failovers.is_under_way(partition)
 
     def new_link(self, node_id: int) -> Link:
         """A link to a node. It is closed from the start if the node is known to be down, so nobody waits for it."""
@@ -57,14 +68,20 @@ class Upstreams:
 
     async def watch(self) -> None:
         """Check the nodes until cancelled, then close all links."""
+        self._node.image.subscribe(self._follow)
         try:
             while True:
                 await asyncio.sleep(CHECK_S)
                 for upstream in self.by_id.values():
                     self._check(upstream)
         finally:
+            self._node.image.unsubscribe(self._follow)
             for upstream in self.by_id.values():
                 upstream.close_links("the gateway is stopping")
+
+    def _follow(self, index: int, command: object, result: object) -> None:
+        if isinstance(command, EndSession) and command.node_id in self.by_id:
+            self._check(self.by_id[command.node_id])
 
     def _check(self, upstream: Upstream) -> None:
         is_live, owes_responses = self._node.image.is_live(upstream.node_id), upstream.owes_responses

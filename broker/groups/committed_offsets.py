@@ -30,8 +30,7 @@ from walrusmq.broker.groups.offsets import (
 )
 from walrusmq.broker.groups.offsets_log import OffsetsLog
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.protocol.errors import GroupMaxSizeReached, InvalidCommitOffsetSize, KafkaError, NotCoordinator
+from walrusmq.protocol.errors import GroupMaxSizeReached, InvalidCommitOffsetSize, KafkaError
 from walrusmq.protocol.messages.group_records import OffsetCommitKey, OffsetCommitValue
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.tasks import Tasks
@@ -110,9 +109,10 @@ class CommittedOffsets:
     def commit(self, group_id: str, committed: Mapping[TopicPartition, CommittedOffset], done: Acknowledged) -> None:
         """Store a validated commit. ``done`` is called with the acknowledgement or the error.
 
-        A group that doesn't exist is created. All offsets have the same owner. Raises InvalidGroupId, NotCoordinator,
-        and InvalidCommitOffsetSize if the owner has no room left.
+        A group that doesn't exist is created. All offsets have the same owner. Raises InvalidGroupId, the errors of
+        `of`, and InvalidCommitOffsetSize if the owner has no room left.
         """
+        self._log.check_loaded(group_id)
         partition = self._log.partition_of(group_id)
         owner = next(iter(committed.values())).owner
         growth_bytes = max(self._offsets.growth_bytes(group_id, committed), 0)
@@ -129,7 +129,7 @@ class CommittedOffsets:
             self._commits_in_flight[group_id] -= 1
             if not self._commits_in_flight[group_id]:
                 del self._commits_in_flight[group_id]
-            if error is not None:
+            if error is not None or partition.is_gone:
                 return
             if group_id not in self._groups:
                 self._make(group_id, owner)
@@ -159,10 +159,7 @@ class CommittedOffsets:
         await self._store(group_id, [group_record(group_id, None)])
 
     async def expire(self, retention_ms: int, now_ms: Callable[[], int]) -> None:
-        """Remove the offsets that have expired, and groups without members that have none left (KIP-211).
-
-        Raises NotCoordinator if the offsets topic has been deleted.
-        """
+        """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         # hold ids, not groups: freeing many groups at once would block the loop
         group_ids = list(self._groups)
 
@@ -253,14 +250,12 @@ class CommittedOffsets:
                 self._must_sweep_again = False
                 await self._remove_all(stale())
             self._may_be_stale = bool(self._log.loading)
-        except NotCoordinator:
-            logger.info("%s has been deleted: nothing is left to remove from it", OFFSETS_TOPIC)
         finally:
             self._is_sweeping = False
 
     def _take_out_stale(self, group_id: str) -> Iterator[Removal]:
         """Forget a group's stale offsets. Their records are still to be removed."""
-        if self._log.partition_of(group_id).index in self._log.loading:
+        if self._log.loaded(group_id) is None:
             return  # a record that is still to be read may replace them
         for topic, partitions in list(self._offsets.of(group_id).items()):
             stale = [index for index, committed in partitions.items() if self._is_stale(topic, committed)]
@@ -281,10 +276,11 @@ class CommittedOffsets:
     async def _remove_batch(self, removals: Sequence[Removal]) -> None:
         by_partition: dict[Partition, list[OffsetRecord]] = defaultdict(list)
         for removal in removals:
-            if self._is_as_it_was(removal):
+            partition = self._log.loaded(removal.group_id)
+            if partition is not None and self._is_as_it_was(removal):
                 group_id, key, _ = removal
                 record = group_record(group_id, None) if key is None else offset_removal(group_id, key)
-                by_partition[self._log.partition_of(group_id)].append(record)
+                by_partition[partition].append(record)
         outcomes = [self._append(partition, records) for partition, records in by_partition.items()]
         for outcome in outcomes:
             error = await outcome

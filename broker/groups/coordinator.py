@@ -23,7 +23,6 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
-    CoordinatorNotAvailable,
     GroupIdNotFound,
     InvalidGroupId,
     KafkaError,
@@ -87,6 +86,8 @@ class GroupCoordinator:
         self._alarms = Alarms(self.now_ms, self._on_alarm, slicer)
         self._led: dict[int, OpenSegment] = {}
         """The partitions whose groups are here or are being loaded, and their open segments."""
+        self._loads: dict[int, object] = {}
+        """Identifies each partition's latest load. An earlier one stops, and doesn't make the groups available."""
         self._one_by_one = asyncio.Lock()
         """Serializes loading and unloading, so that a partition that leaves and returns is unloaded first."""
         self._waiting: dict[Deferred, Any] = {}
@@ -103,11 +104,9 @@ class GroupCoordinator:
         if topic is not None:
             self._topic_id = topic.id
             self._led = self._log.led_segments
-            stored = [each for each in self._log.partitions if each.log_start_offset < each.high_watermark]
-            self._log.loading.update(partition.index for partition in stored)
-            self._tasks.run(self._load_all(stored), f"loading {OFFSETS_TOPIC}")
+            self._begin_load([each for each in self._log.partitions if each.log_start_offset < each.high_watermark])
         self._tasks.every(
-            lambda: self._settings.offsets_retention_check_interval_ms / 1000, self._expire, "expiring offsets"
+            lambda: self._settings.offsets_retention_check_interval_ms / 1000, self.expire_offsets, "expiring offsets"
         )
 
     async def stop(self) -> None:
@@ -223,10 +222,7 @@ class GroupCoordinator:
         """The node that coordinates a group. Creates the topic if needed. Raises CoordinatorNotAvailable."""
         if self._log.topic is None:
             await self._log.make()
-        try:
-            return self._log.leader_of(group_id)
-        except NotCoordinator as error:
-            raise CoordinatorNotAvailable(str(error)) from error
+        return self._log.leader_of(group_id)
 
     def catch_up(self) -> None:
         """Catch up after a snapshot replaced the image. Topics may have been created or deleted."""
@@ -257,10 +253,9 @@ class GroupCoordinator:
                 group.stored(generation, error, self.now_ms())
                 self.act(group)
 
-        try:
-            partition = self._log.partition_of(group.group_id)
-        except NotCoordinator as error:
-            stored(error)
+        partition = self._log.loaded(group.group_id)
+        if partition is None:  # another coordinator may have stored a later state
+            stored(NotCoordinator(f"group {group.group_id} has moved"))
             return
         self._log.append(partition, [group_record(group.group_id, value)], lambda _: None, stored)
 
@@ -282,7 +277,7 @@ class GroupCoordinator:
         elif isinstance(command, RegisterNode | EndSession) or (
             isinstance(command, RolloverSegment) and command.topic_id == self._topic_id
         ):
-            self._follow_leadership(lambda old, new: old.leader_epoch == new.leader_epoch)
+            self._follow_leadership(_keeps_commits)
 
     def _follow_leadership(self, continues: Callable[[OpenSegment, OpenSegment], bool]) -> None:
         """Take over the groups of partitions that this node now leads, and forget those that others lead.
@@ -293,11 +288,18 @@ class GroupCoordinator:
         kept = {index for index in before.keys() & self._led.keys() if continues(before[index], self._led[index])}
         for index in before.keys() - kept:
             self._log.loading.discard(index)
+            self._loads.pop(index, None)
             self._tasks.run(self._forget_partition(index), f"forgetting the groups of {OFFSETS_TOPIC}-{index}")
         gained = [partition for index in self._led.keys() - kept if (partition := self._log.led(index)) is not None]
         if gained:
-            self._log.loading.update(partition.index for partition in gained)
-            self._tasks.run(self._load_all(gained), f"loading more of {OFFSETS_TOPIC}")
+            self._begin_load(gained)
+
+    def _begin_load(self, partitions: Sequence[Partition]) -> None:
+        load = object()
+        for partition in partitions:
+            self._log.loading.add(partition.index)
+            self._loads[partition.index] = load
+        self._tasks.run(self._load_all(partitions, load), f"loading {OFFSETS_TOPIC}")
 
     async def _forget_partition(self, index: int) -> None:
         async with self._one_by_one:
@@ -313,6 +315,7 @@ class GroupCoordinator:
         self._topic_id = b""
         self._led = {}
         self._log.loading.clear()
+        self._loads.clear()
         groups = list(self._groups.values())
         self._groups.clear()
         self._tasks.run(self._retire_all(groups), "forgetting groups")
@@ -322,23 +325,23 @@ class GroupCoordinator:
         async for _ in self._slicer.each(range(len(groups))):
             self._retire(groups.pop())  # freed one by one: all at once would take long
 
-    async def _load_all(self, partitions: Sequence[Partition]) -> None:
+    async def _load_all(self, partitions: Sequence[Partition], load: object) -> None:
         """Load one partition at a time, so that the first groups are available early."""
         for partition in partitions:
             try:
-                await self._load(partition)
+                await self._load(partition, load)
             except KafkaError as error:  # a segment may be on its way from the previous coordinator
                 logger.info("%s can't be read yet: %s", partition, error)
-                self._tasks.run(self._load_later(partition), f"loading {partition} again")
+                self._tasks.run(self._load_later(partition, load), f"loading {partition} again")
         self.committed.sweep()
 
-    async def _load_later(self, partition: Partition) -> None:
+    async def _load_later(self, partition: Partition, load: object) -> None:
         """Try again until it can be read."""
         pause_s = LOAD_AGAIN_S
         while True:
             await asyncio.sleep(pause_s)
             try:
-                await self._load(partition)
+                await self._load(partition, load)
             except KafkaError as error:
                 logger.error("%s can't be read, its groups are unavailable (%s): retrying", partition, error)
                 pause_s = min(2 * pause_s, LONGEST_LOAD_PAUSE_S)
@@ -346,16 +349,17 @@ class GroupCoordinator:
                 self.committed.sweep()
                 return
 
-    async def _load(self, partition: Partition) -> None:
+    async def _load(self, partition: Partition, load: object) -> None:
         """Load a partition's groups and offsets. Raises KafkaError if it can't be read now."""
         async with self._one_by_one:
-            await self._read_groups_and_offsets(partition)
+            if self._loads.get(partition.index) is load:
+                await self._read_groups_and_offsets(partition, load)
 
-    async def _read_groups_and_offsets(self, partition: Partition) -> None:
+    async def _read_groups_and_offsets(self, partition: Partition, load: object) -> None:
         groups: dict[str, GroupMetadataValue | None] = {}
         async for key, value in self._log.read(partition):
-            if partition.topic_id != self._topic_id:
-                return  # deleted meanwhile, and everything with it
+            if self._loads.get(partition.index) is not load:
+                return
             if isinstance(key, OffsetCommitKey):
                 assert value is None or isinstance(value, OffsetCommitValue)
                 self.committed.take_stored(key, value)
@@ -364,20 +368,21 @@ class GroupCoordinator:
                 assert value is None or isinstance(value, GroupMetadataValue)
                 groups[key.group] = value
         async for group_id, group in self._slicer.each(groups.items()):
-            if partition.topic_id != self._topic_id:
+            if self._loads.get(partition.index) is not load:
                 return
+            if group_id in self._groups:  # by a commit that was in flight when the load began
+                self._forget(self._groups[group_id])
             if group is not None:
                 self._groups[group_id] = Group.restored(group_id, group, self._limits, self.now_ms())
                 self.act(self._groups[group_id])
             elif group_id in self.committed:
                 self._make(group_id, "")
-        if not partition.is_gone:
+        if self._loads.get(partition.index) is load and not partition.is_gone:
             self._log.loading.discard(partition.index)
         self._one_loaded.set()
         self._one_loaded.clear()
 
-    async def _expire(self) -> None:
-        try:
-            await self.expire_offsets()
-        except KafkaError as error:
-            logger.info("expired offsets can't be removed now: %s", error)
+
+def _keeps_commits(old: OpenSegment, new: OpenSegment) -> bool:
+    """Whether the groups in memory are still right. A failover may keep commits that were never acknowledged."""
+    return old.leader_epoch == new.leader_epoch or not old.is_shared

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from walrusmq.broker.groups.offsets import OffsetRecord, UnknownRecord, decode_record, encode_record, partition_for
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, OFFSETS_TOPIC, TopicPlanner
@@ -51,6 +51,12 @@ UNAVAILABLE = (
     ErrorCode.REQUEST_TIMED_OUT,
 )
 MOVED = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)
+
+
+def offsets_partition(image: ClusterImage, group_id: str) -> PartitionImage | None:
+    """The partition that stores a group, if the topic exists."""
+    topic = image.topics_by_name.get(OFFSETS_TOPIC)
+    return None if topic is None else topic.partitions[partition_for(group_id, len(topic.partitions))]
 
 
 class OffsetsLog:
@@ -126,12 +132,17 @@ class OffsetsLog:
         if self.partition_of(group_id).index in self.loading:
             raise CoordinatorLoadInProgress(f"the partition that stores group {group_id} is still loading")
 
+    def loaded(self, group_id: str) -> Partition | None:
+        """The partition that stores a group, if this node leads it and has loaded it."""
+        partition = self.led(self.index_of(group_id))
+        return None if partition is None or partition.index in self.loading else partition
+
     def leader_of(self, group_id: str) -> int:
-        """The node that leads that partition, whether or not it is live. Raises NotCoordinator."""
-        topic = self.topic
-        if topic is None:
-            raise _no_topic()
-        return topic.partitions[partition_for(group_id, len(topic.partitions))].open.leader
+        """The node that leads that partition. Raises CoordinatorNotAvailable."""
+        partition = offsets_partition(self._image, group_id)
+        if partition is None or not self._image.has_leader(partition):
+            raise CoordinatorNotAvailable(f"the partition that stores group {group_id} has no leader now")
+        return partition.open.leader
 
     async def make(self) -> None:
         """Create the topic unless it exists. Raises CoordinatorNotAvailable."""
@@ -195,9 +206,9 @@ class OffsetsLog:
                 appended(now)
 
     async def read(self, partition: Partition) -> AsyncIterator[OffsetRecord]:
-        """Read a partition's current records, yielding to other work. Raises KafkaStorageError."""
-        offset, end_offset = partition.log_start_offset, partition.high_watermark
-        while offset < end_offset and not partition.is_gone:
+        """Read a partition's records, with those that are acknowledged meanwhile. Raises KafkaStorageError."""
+        offset = partition.log_start_offset
+        while offset < partition.high_watermark and not partition.is_gone:
             data = self._read_piece(partition, offset)
             if data is None:
                 await _changed(partition)

@@ -5,7 +5,8 @@ The other files support them. ``context`` has what a handler may use.
 - Produce: ``produce_fast_path`` skips decoding. (Duplicate batches are detected in ``segments/log/producers.py``.)
 - Fetch: ``fetch_sessions``; ``fetch_progress`` detects stuck consumers, and ``fetch_errors`` holds errors back.
 - What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
-  ``copy_counts`` finds what lacks copies.
+  ``failover_waits`` holds it back until a lost leader is replaced. ``copy_counts`` finds what lacks copies.
+- Reassignments and elections go through ``partition_changes``.
 - ``response_sizes`` limits responses. ``acl_checks`` and ``authorized_operations`` answer for a broker without ACLs.
 """
 
@@ -40,6 +41,7 @@ HANDLER_MODULES: dict[int, str] = {
     35: f"{__name__}.describe_log_dirs",
     37: f"{__name__}.create_partitions",
     42: f"{__name__}.delete_groups",
+    43: f"{__name__}.elect_leaders",
     44: f"{__name__}.incremental_alter_configs",
     45: f"{__name__}.alter_partition_reassignments",
     46: f"{__name__}.list_partition_reassignments",

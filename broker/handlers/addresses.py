@@ -80,9 +80,9 @@ def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]
 
 
 def leader_of(image: ClusterImage, topic: TopicKey, index: int) -> Leader:
-    """The partition's leader (KIP-951); NOBODY if there is no such partition, or its leader isn't live."""
+    """The partition's leader (KIP-951); NOBODY if there is no such partition, or it has no leader."""
     known = image.topic(topic)
     if known is None or not 0 <= index < len(known.partitions):
         return NOBODY
-    segment = known.partitions[index].open
-    return Leader(segment.leader, segment.leader_epoch) if image.is_live(segment.leader) else NOBODY
+    partition = known.partitions[index]
+    return Leader(partition.open.leader, partition.open.leader_epoch) if image.has_leader(partition) else NOBODY

@@ -1,34 +1,32 @@
-"""AlterPartitionReassignments: partitions roll over to other nodes, which lead them from then on (KIP-455).
+"""AlterPartitionReassignments: move partitions to other nodes, change their number of copies, or cancel (KIP-455).
 
-Sealed segments stay where they are, so a move is quick. It is complete when the response is sent.
+The response says that a reassignment is recorded. The leader then rolls the open segment over, and moves the sealed
+ones. A partition with one copy only gets a new leader, before the response: its sealed segments stay where they are.
 """
 
 from __future__ import annotations
 
-import asyncio
-from typing import NamedTuple
+from functools import partial
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.metadata.placement import checked_nodes
+from walrusmq.broker.handlers.partition_changes import Change, Outcome, carry_out, refuse, topic_with
+from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, AssignPartition
+from walrusmq.broker.metadata.members import possible_copies
+from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, with_copies
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import (
-    ErrorCode,
-    InvalidReplicaAssignment,
-    KafkaError,
-    RequestTimedOut,
-    UnknownTopicOrPartition,
-)
+from walrusmq.protocol.errors import ErrorCode, InvalidReplicaAssignment, InvalidReplicationFactor, KafkaError
 from walrusmq.protocol.messages.alter_partition_reassignments import (
+    SAME_COPIES,
     AlterPartitionReassignmentsRequest,
     AlterPartitionReassignmentsResponse,
     ReassignablePartition,
     ReassignablePartitionResponse,
     ReassignableTopicResponse,
 )
-from walrusmq.protocol.messages.internal.roll_over import ANY_NODE
-from walrusmq.runtime.time_slicer import batches
 
-ROLLOVERS_AT_ONCE = 20
+ROLLOVER_COMMAND = "walrusmq", 0
+"""The client id and version of ``walrusmq rollover --to``, in all releases. Its one node is the next leader, and the
+partition keeps its copies."""
 
 
 class NothingMoves(KafkaError):
@@ -37,39 +35,24 @@ class NothingMoves(KafkaError):
     code = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
 
 
-class _Move(NamedTuple):
-    topic_id: bytes
-    partition: int
-    next_leader: int
-    outcome: ReassignablePartitionResponse
-
-
 @handles(AlterPartitionReassignmentsRequest)
 async def alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest, context: Context
 ) -> AlterPartitionReassignmentsResponse:
-    """Report each partition's result, once it has its new leader."""
-    node = context.node
-    until_s = asyncio.get_running_loop().time() + request.timeout_ms / 1000
+    """Handle each partition independently."""
     responses: dict[str, ReassignableTopicResponse] = {}
     async for topic in context.slicer.each(request.topics):
         responses[topic.name] = ReassignableTopicResponse(name=topic.name, partitions=[])
-    moves: list[_Move] = []
+    changes: list[tuple[Change, Outcome]] = []
     every = ((topic.name, each) for topic in request.topics for each in topic.partitions)
     async for name, requested in context.slicer.each(every):
         outcome = ReassignablePartitionResponse(partition_index=requested.partition_index, error_message=None)
         responses[name].partitions.append(outcome)
         try:
-            move = _plan(node, name, requested, outcome, to_next_node=request.to_next_node)
+            changes.append((_plan(request, name, requested, context), outcome))
         except KafkaError as error:
-            _refuse(outcome, error)
-        else:
-            if move is not None:
-                moves.append(move)
-    for batch in batches(moves, ROLLOVERS_AT_ONCE):
-        await asyncio.gather(*(_do(node, move, until_s) for move in batch))
-    if moves:
-        await node.proposer.others_have_applied()
+            refuse(outcome, error)
+    await carry_out(changes, request.timeout_ms, context)
     return AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.allow_replication_factor_change,
         error_message=None,
@@ -78,43 +61,63 @@ async def alter_partition_reassignments(
 
 
 def _plan(
-    node: Services,
-    name: str,
-    requested: ReassignablePartition,
-    outcome: ReassignablePartitionResponse,
-    *,
-    to_next_node: bool,
-) -> _Move | None:
-    """Plan the rollover, if one is needed.
-
-    Raises UnknownTopicOrPartition, InvalidReplicaAssignment, NothingMoves.
-    """
-    index = requested.partition_index
-    topic = node.image.topics_by_name.get(name)
-    if topic is None or not 0 <= index < len(topic.partitions):
-        raise UnknownTopicOrPartition(f"there is no partition {name}/{index}")
-    if to_next_node:
-        return _Move(topic.id, index, ANY_NODE, outcome)
+    request: AlterPartitionReassignmentsRequest, name: str, requested: ReassignablePartition, context: Context
+) -> Change:
+    """Raises UnknownTopicOrPartition, InvalidReplicaAssignment, InvalidReplicationFactor."""
+    node, image, index = context.node, context.node.image, requested.partition_index
+    topic = topic_with(image, name, index)
+    if request.to_next_node:
+        return partial(node.requested_rollovers.roll_over, topic.id, index)
+    if request.copies != SAME_COPIES:
+        _check_copies(node, request.copies)
+        return partial(_set_copies, node, topic.id, index, request.copies)
     if requested.replicas is None:
-        raise NothingMoves(f"{name}/{index} doesn't move")
-    next_leader, *others = checked_nodes(requested.replicas, node.image)
-    if others:
-        raise InvalidReplicaAssignment("a partition can only be moved to one node yet")
-    if next_leader == topic.partitions[index].open.leader:
-        return None
-    if not node.image.is_live(next_leader):
-        raise InvalidReplicaAssignment(f"node {next_leader} isn't live")
-    return _Move(topic.id, index, next_leader, outcome)
+        return partial(_cancel, node, topic.id, index)
+    nodes = checked_nodes(requested.replicas, image)
+    if not any(map(image.is_live, nodes)):
+        raise InvalidReplicaAssignment(f"node {nodes[0]} isn't live")
+    partition = topic.partitions[index]
+    present = possible_copies(image, partition.copies)
+    if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
+        return partial(_move_leader, node, topic.id, index, nodes[0])
+    if len(nodes) == present == 1 and not partition.is_reassigning:
+        return partial(_move_leader, node, topic.id, index, nodes[0])
+    if len(nodes) != present and not request.allow_replication_factor_change:
+        raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")
+    copies = partition.copies if len(nodes) == present else len(nodes)
+    command = AssignPartition(topic_id=topic.id, partition=index, copies=copies, assigned=nodes, is_reassignment=True)
+    return partial(_reassign, node, command)
 
 
-async def _do(node: Services, move: _Move, until_s: float) -> None:
-    try:
-        if asyncio.get_running_loop().time() >= until_s:
-            raise RequestTimedOut("the request timed out before it reached this partition: nothing was done")
-        await node.requested_rollovers.roll_over(move.topic_id, move.partition, move.next_leader)
-    except KafkaError as error:
-        _refuse(move.outcome, error)
+def _check_copies(node: Services, copies: int) -> None:
+    if copies < AUTO_COPIES:
+        raise InvalidReplicationFactor(f"a partition can't have {copies} copies")
+    if checked_copies(node.image, node.settings, copies) != copies:
+        raise InvalidReplicationFactor(f"Copies need feature level {COPIES_LEVEL}: upgrade all brokers.")
 
 
-def _refuse(outcome: ReassignablePartitionResponse, error: KafkaError) -> None:
-    outcome.error_code, outcome.error_message = error.code, str(error)
+async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int) -> None:
+    if leader != node.image.partition(topic_id, index).open.leader:
+        await node.requested_rollovers.roll_over(topic_id, index, leader)
+
+
+async def _reassign(node: Services, command: AssignPartition) -> None:
+    """A single node leads the partition by the time of the response, however many copies it had."""
+    await node.proposer.propose_batched(command)
+    if len(command.assigned) == 1:
+        await _move_leader(node, command.topic_id, command.partition, command.assigned[0])
+
+
+async def _set_copies(node: Services, topic_id: bytes, index: int, copies: int) -> None:
+    if copies != node.image.partition(topic_id, index).copies:
+        await node.proposer.propose_batched(with_copies(node.image, topic_id, index, copies))
+
+
+async def _cancel(node: Services, topic_id: bytes, index: int) -> None:
+    """The open segment returns to the former nodes. Sealed segments that have moved needn't."""
+    partition = node.image.partition(topic_id, index)
+    if not partition.is_reassigning:
+        raise NothingMoves("No partition reassignment is in progress.")
+    former = [node_id for node_id in partition.former_assigned if node_id in node.image.nodes]
+    command = AssignPartition(topic_id=topic_id, partition=index, copies=partition.former_copies, assigned=former)
+    await node.proposer.propose_batched(command)

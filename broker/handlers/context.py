@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.handlers.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions
 from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.metadata.image import ClusterImage
@@ -85,11 +86,16 @@ class Services:
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)
     encoded_responses: ImageCache[EncodedResponse] = field(init=False)
+    failovers: FailoverWaits = field(init=False)
 
     def __post_init__(self) -> None:
+        self.failovers = FailoverWaits(self.image, self._is_connected, self.slicer)
         self.fetch_sessions = FetchSessions(self.settings.max_incremental_fetch_session_cache_slots)
         self.metadata_entries = ImageCache(self.image)
         self.encoded_responses = ImageCache(self.image, MAX_ENCODED_RESPONSES)
+
+    def _is_connected(self, node_id: int) -> bool:
+        return node_id == self.me.node_id or self.cluster.has_stream(node_id)
 
     def end_waits(self) -> None:
         """Answer all waiting fetches with the available records, and stop new ones from waiting."""

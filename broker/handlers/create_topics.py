@@ -8,9 +8,14 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
-from walrusmq.broker.metadata.topics import METADATA_LOG_NAME, TopicPlanner, check_command_total, check_partition_total
+from walrusmq.broker.metadata.topics import (
+    METADATA_LOG_NAME,
+    TopicPlanner,
+    check_command_total,
+    check_partition_total,
+    describe_topic_configs,
+)
 from walrusmq.broker.server.handling import handles
-from walrusmq.broker.settings.topic_configs import describe
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, RequestTimedOut
 from walrusmq.protocol.messages.create_topics import (
     CreatableTopicConfigs,
@@ -101,15 +106,15 @@ class ShownConfigs:
 
     def __init__(self, node: Services) -> None:
         self._node = node
-        self._by_own: dict[tuple[tuple[str, str | None], ...], list[CreatableTopicConfigs]] = {}
+        self._by_own: dict[tuple[int, tuple[tuple[str, str | None], ...]], list[CreatableTopicConfigs]] = {}
 
     def of(self, command: CreateTopic) -> list[CreatableTopicConfigs]:
         """Every config of the topic with its value and where that comes from."""
         own = tuple((config.name, config.value) for config in command.configs)
-        shown = self._by_own.get(own)
+        shown = self._by_own.get((command.copies, own))
         if shown is None:
             configs = {name: value for name, value in own if value is not None}
-            shown = self._by_own[own] = [
+            shown = self._by_own[command.copies, own] = [
                 CreatableTopicConfigs(
                     name=row.name,
                     value=configs.get(row.name, row.value),
@@ -117,6 +122,6 @@ class ShownConfigs:
                     config_source=row.source,
                     is_sensitive=row.is_sensitive,
                 )
-                for row in describe(configs, self._node.settings)
+                for row in describe_topic_configs(self._node.image, configs, command.copies, self._node.settings)
             ]
         return shown

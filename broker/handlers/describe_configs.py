@@ -6,10 +6,16 @@ from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.response_sizes import ResponseSize
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import no_configs_of
-from walrusmq.broker.metadata.topics import missing_topic
+from walrusmq.broker.metadata.topics import cluster_defaults, describe_topic_configs, missing_topic
 from walrusmq.broker.server.handling import handles
-from walrusmq.broker.settings.config_rows import ConfigRow, describe_all_nodes, describe_node, is_this_node, select
-from walrusmq.broker.settings.topic_configs import describe
+from walrusmq.broker.settings.config_rows import (
+    ConfigRow,
+    describe_all_nodes,
+    describe_node,
+    is_this_node,
+    select,
+    with_defaults,
+)
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
@@ -65,7 +71,7 @@ def _topic_rows(name: str, node: Services) -> list[ConfigRow]:
     topic = node.image.topics_by_name.get(name)
     if topic is None:
         raise missing_topic(name)
-    return describe(topic.configs, node.settings)
+    return describe_topic_configs(node.image, topic.configs, topic.partitions[0].copies, node.settings)
 
 
 def _node_rows(name: str, context: Context) -> list[ConfigRow]:
@@ -73,7 +79,8 @@ def _node_rows(name: str, context: Context) -> list[ConfigRow]:
     node = context.node
     if is_this_node(name, node.me.node_id):
         reached_at = context.connection.local_host, context.connection.local_port
-        return describe_node(node.me.node_id, node.me.cluster_id, node.settings, reached_at)
+        rows = describe_node(node.me.node_id, node.me.cluster_id, node.settings, reached_at)
+        return with_defaults(rows, cluster_defaults(node.image, node.settings))
     return describe_all_nodes(node.settings)
 
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from bisect import bisect_left
 
 from walrusmq.broker.handlers.authorized_operations import TOPIC_OPERATIONS
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.partition_placement import Placements
+from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
-from walrusmq.broker.metadata.topics import is_internal, missing_topic
+from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal, missing_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
@@ -47,10 +49,14 @@ async def describe_topic_partitions(
             first = request.cursor.partition_index
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
     # segments name real nodes, so their partitions do too, even through a gateway
-    placements = Placements(image, None if request.include_segments else context.only_broker())
-    response = await _page(names, first, limit, placements, context)
+    only_broker = None if request.include_segments or request.include_copies else context.only_broker()
+    response = await _page(names, first, limit, only_broker, context)
     if request.include_segments:
         await _add_segments(response, context)
+    if request.include_copies:
+        await _add_copies(response, context)
+    elif request.include_segments and names == [OFFSETS_TOPIC]:
+        await _hide_draining(response, context)
     return response
 
 
@@ -68,12 +74,12 @@ def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> Error
 
 
 async def _page(
-    names: list[str], first: int, limit: int, placements: Placements, context: Context
+    names: list[str], first: int, limit: int, only_broker: NodeAddress | None, context: Context
 ) -> DescribeTopicPartitionsResponse:
     """Up to ``limit`` partitions, those of ``names[0]`` from ``first`` on."""
     image = context.node.image
     response = DescribeTopicPartitionsResponse()
-    left = limit
+    left, placements = limit, Placements(image, only_broker)
     async for name in context.slicer.each(names):
         if left == 0:
             response.next_cursor = Cursor(topic_name=name, partition_index=0)
@@ -127,6 +133,33 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
                     members=list(last.members),
                 )
             )
+
+
+async def _add_copies(response: DescribeTopicPartitionsResponse, context: Context) -> None:
+    image = context.node.image
+    async for topic in context.slicer.each(response.topics):
+        known = image.topics.get(topic.topic_id)
+        async for described in context.slicer.each(topic.partitions if known is not None else []):
+            assert known is not None, "only existing topics have partitions"
+            partition = known.partitions[described.partition_index]
+            described.copies = partition.copies
+            async for segment in context.slicer.each(list(partition.sealed)):
+                described.segments_lacking_copies += shortage(image, partition, segment) is not None
+
+
+async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Context) -> None:
+    """``node drain`` of the releases without copies waits until no segment of committed offsets names its node.
+
+    So leave a draining node out wherever the partition's leader doesn't need its copy.
+    """
+    image = context.node.image
+    draining = {node_id for node_id in image.nodes if is_draining(image, node_id)}
+    segments = (
+        (part.leader_id, each) for topic in response.topics for part in topic.partitions for each in part.segments
+    )
+    async for leader, segment in context.slicer.each(segments):
+        if leader not in draining and (leader in segment.members or not segment.size_bytes):
+            segment.members = [node_id for node_id in segment.members if node_id not in draining]
 
 
 def _unknown(name: str) -> DescribeTopicPartitionsResponseTopic:

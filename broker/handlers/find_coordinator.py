@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.groups.offsets_log import offsets_partition
 from walrusmq.broker.handlers.addresses import addresses_of
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.init_producer_id import NO_TRANSACTIONS
@@ -44,6 +45,7 @@ async def _find(key: str, key_type: int, context: Context) -> Coordinator:
     node = context.node
     try:
         _check_type(key_type, context)
+        await node.failovers.wait_for(offsets_partition(node.image, key))
         leader = await node.groups().leader_for(key)
         addresses = addresses_of((leader,), context)
         if not addresses:

@@ -51,7 +51,8 @@ def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Co
     """Describe all topics, or those requested by name or id. A newly created topic is usable immediately."""
     requested = request.topics
     if requested is None or (context.api_version == 0 and not requested):
-        return context.node.encoded_responses.get(_key(request, context, None)) or _all_topics(request, context)
+        kept = context.node.encoded_responses.get(_key(request, context, None))
+        return _all_topics(request, context) if kept is None or context.node.failovers.is_possible else kept
     return _wanted_topics(request, requested, context)
 
 
@@ -121,6 +122,7 @@ async def _topics_by_id(request: MetadataRequest, context: Context, ids: Iterabl
             known.append(topic)
     if not unknown:
         return await _known_topics(request, context, known)
+    await _wait_for_failovers(context, known)
     return await _respond(request, context, unknown + await _entries(context, known))
 
 
@@ -139,6 +141,7 @@ async def _topics_by_name(
             known.append(topic)
     if not unknown:
         return await _known_topics(request, context, known)
+    await _wait_for_failovers(context, known)
     return await _respond(request, context, await _entries(context, known) + unknown)
 
 
@@ -147,6 +150,9 @@ async def _known_topics(
 ) -> Answer:
     """Describe existing topics. A large response is encoded once, and shared between clients."""
     node, image = context.node, context.node.image
+    await _wait_for_failovers(context, topics)
+    if is_all:
+        topics = list(image.topics.values())
     # partitions without a leader are errors, and those are counted again in each answer
     is_kept = sum(len(topic.partitions) for topic in topics) >= MIN_PARTITIONS_TO_KEEP and all(
         image.is_live(leader) for leader in image.led_counts
@@ -170,6 +176,10 @@ async def _known_topics(
 
     # a request after a change must see that change, so work is shared only while the image is unchanged
     return await node.shared_work.outcome((key, index), encode)
+
+
+async def _wait_for_failovers(context: Context, topics: list[TopicImage]) -> None:
+    await context.node.failovers.wait(partition for topic in topics for partition in topic.partitions)
 
 
 async def _respond(request: MetadataRequest, context: Context, topics: list[MetadataResponseTopic]) -> MetadataResponse:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
+from walrusmq.broker.groups.offsets_log import offsets_partition
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.server.handling import handles
@@ -43,6 +44,7 @@ class _Accepted(NamedTuple):
 @handles(OffsetCommitRequest)
 async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
     """Handle each partition independently. If the member is refused, all of them fail."""
+    await context.node.failovers.wait_for(offsets_partition(context.node.image, request.group_id))
     await context.node.groups().wait_for_load(request.group_id)
     owner = _owner(request, context)
     response = OffsetCommitResponse()

@@ -35,7 +35,7 @@ class Placements:
         self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...], int], Placement] = {}
 
     def of(self, partition: PartitionImage) -> Placement:
-        """A partition's placement. If its leader is down, it has an error and no leader."""
+        """A partition's placement. If its leader is down or fenced, it has an error and no leader."""
         key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies)
         placement = self._by_nodes.get(key)
         if placement is None:
@@ -50,12 +50,18 @@ class Placements:
         return partition.open.leader_epoch if self._only_broker is None else NO_EPOCH
 
     def _place(self, partition: PartitionImage) -> Placement:
-        """The replicas are the open segment's members, and absent nodes for those that it lacks."""
+        """The replicas are the open segment's members, and absent nodes for those that it lacks.
+
+        The leader is first, and the others are in their assigned order: Kafka's tools compare that with their plan.
+        """
         image, members, leader = self._image, partition.open.members, partition.open.leader
-        is_led = image.is_live(leader) and not image.is_fenced(partition)
-        absent = dict.fromkeys(node for node in (*partition.assigned, *sorted(image.nodes)) if node not in members)
-        replicas = [*members, *absent][: max(len(members), possible_copies(image, partition.copies))]
-        in_sync = image.current_members(partition) if partition.open.is_shared else []
+        is_led = image.has_leader(partition)
+        nodes = dict.fromkeys((leader, *partition.assigned, *members, *sorted(image.nodes)))
+        count = max(len(members), possible_copies(image, partition.copies))
+        chosen = sorted(nodes, key=lambda node: node not in members)[:count]
+        replicas = [node for node in nodes if node in chosen]
+        current = image.current_members(partition) if partition.open.is_shared else []
+        in_sync = [node for node in replicas if node in current]
         offline = [node for node in replicas if not image.is_live(node)]
         if self._only_broker is not None:
             leader = self._only_broker.node_id

@@ -215,9 +215,8 @@ def _check_copies(copies: int) -> None:
 def _assign_partition(image: ImageState, index: int, command: AssignPartition) -> None:
     partition = image.partition(command.topic_id, command.partition)
     _check_copies(command.copies)
-    if command.assigned:
-        partition.assigned = node_set(image, command.assigned, "the assigned nodes")
-    partition.copies = command.copies
+    assigned = node_set(image, command.assigned, "the assigned nodes") if command.assigned else partition.assigned
+    partition.assign(assigned, command.copies, is_reassignment=command.is_reassignment)
 
 
 def _count_partitions(image: ImageState, added: list[PartitionImage]) -> None:

@@ -1,7 +1,8 @@
 """Decides which partitions should change leaders after nodes join or leave. No I/O.
 
 Busy partitions spread by themselves, since each full segment is followed by one on the next node. Idle ones would stay
-where they are forever: a node that has joined would lead none of them.
+where they are forever: a node that has joined would lead none of them. Partitions that don't rotate
+return to their first assigned node, after a failover or a drain has taken them away.
 """
 
 from __future__ import annotations
@@ -11,9 +12,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.image_parts import TopicImage
+from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining
-from walrusmq.broker.metadata.placement import is_compacted
+from walrusmq.broker.metadata.placement import can_lead_again, is_compacted
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.time_slicer import Steps
@@ -22,6 +23,7 @@ MOVES_AT_ONCE = 100
 """How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""
 SPARE_LOOKS = 3
 """Extra checks beyond the minimum, because partitions also roll over by themselves, and a node may refuse some."""
+NO_NODE = -1
 
 Leaders = list[int]
 """Who leads each partition of a topic."""
@@ -49,23 +51,39 @@ class Balance:
         """None until the number of checks has been calculated."""
 
     def look(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """The next moves, at most `MOVES_AT_ONCE`."""
-        nodes = {node.id: node.incarnation for node in image.live_nodes if not is_draining(image, node.id)}
+        """The next moves, at most `MOVES_AT_ONCE` of each kind."""
+        willing = [node for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
+        nodes = {node.id: node.incarnation for node in willing}
         if nodes != self._nodes:
             self._nodes, self._refused, self._looks_left = nodes, set(), None
             return []
+        returns = yield from self._returns(image, settings)
         if self._looks_left == 0:
-            return []
+            return returns
         topics: list[tuple[bytes, Leaders]] = []
         for topic in list(image.topics.values()):
             yield
             if _moves_by_itself(topic, settings):
-                topics.append((topic.id, [partition.open.leader for partition in topic.partitions]))
+                topics.append((topic.id, [_counted_leader(each) for each in topic.partitions]))
         moves = yield from evened(topics, nodes.keys() - self._refused)
         if self._looks_left is None:
             self._looks_left = len(moves) // MOVES_AT_ONCE + SPARE_LOOKS
         self._looks_left = self._looks_left - 1 if moves else 0
-        return moves[:MOVES_AT_ONCE]
+        return returns + moves[:MOVES_AT_ONCE]
+
+    def _returns(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
+        """A node becomes a member again some time after it has started, so this is checked each time."""
+        moves: list[Move] = []
+        for topic in list(image.topics.values()):
+            yield
+            for index, partition in enumerate(() if _moves_by_itself(topic, settings) else topic.partitions):
+                first = partition.assigned[0]
+                if first != partition.open.leader and first not in self._refused and can_lead_again(image, partition):
+                    moves.append(Move(topic.id, index, first))
+                    if len(moves) == MOVES_AT_ONCE:
+                        return moves
+                yield
+        return moves
 
     def refused(self, node_id: int) -> None:
         """Record that a node refused a segment. It gets no more until nodes join or leave."""
@@ -129,6 +147,11 @@ def _shares(led: Mapping[int, int]) -> dict[int, int]:
     share, left = divmod(sum(led.values()), len(led))
     ranked = sorted(led, key=lambda node: (-led[node], node))
     return {node: share + (place < left) for place, node in enumerate(ranked)}
+
+
+def _counted_leader(partition: PartitionImage) -> int:
+    """A partition that is being reassigned goes where it was asked to."""
+    return NO_NODE if partition.former_assigned else partition.open.leader
 
 
 def _moves_by_itself(topic: TopicImage, settings: Settings) -> bool:

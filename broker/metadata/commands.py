@@ -348,6 +348,8 @@ class AssignPartition:
     partition: int = field(Int32, "0+")
     copies: int = field(Int16, "0+")
     assigned: list[int] = field(Array(Int32), "0+")
+    is_reassignment: bool = field(Bool, "0+", tag=0)
+    """Whether all segments must move there: see `PartitionImage.former_assigned`. If not, a reassignment ends."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

@@ -62,6 +62,7 @@ def wanted_holders(
     if is_gathered(config):
         # a leader that is leaving keeps its segments for the next one, or they would move twice
         first = [leader] if image.is_live(leader) and (leader in able or leader in present) else []
+    if is_gathered(config) or partition.former_assigned:
         first += [each for each in partition.assigned if each in live or each in willing]
     awaited: list[int] = []
     if len(live_holders(image, segment)) >= min_insync(image, partition, config):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from dataclasses import dataclass, replace
+from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -71,6 +72,34 @@ class PartitionImage:
     member_incarnations: tuple[int, ...]
     copies: int = 1
     """How many copies it should have, or `AUTO_COPIES`."""
+    former_assigned: tuple[int, ...] = ()
+    former_copies: int = 1
+    """What a cancellation restores, during a reassignment. Meanwhile rotation pauses, and sealed segments move too."""
+
+    @property
+    def is_reassigning(self) -> bool:
+        """Whether a reassignment has yet to make the first assigned node the leader, or to move a segment."""
+        if not self.former_assigned:
+            return False
+        assigned, limit = set(self.assigned), max(self.copies, len(self.assigned))
+        places = chain([self.open.members], (each.members for each in reversed(self.sealed) if each.size_bytes))
+        return self.open.leader != self.assigned[0] or any(
+            len(at) > limit or not assigned.issubset(at) for at in places
+        )
+
+    def assign(self, assigned: tuple[int, ...], copies: int, *, is_reassignment: bool) -> None:
+        """Set the nodes and the number of copies. A reassignment that replaces another keeps its former nodes."""
+        if not is_reassignment:
+            self.former_assigned = ()
+        elif not self.is_reassigning:
+            self.former_assigned, self.former_copies = self.assigned, self.copies
+        self.assigned, self.copies = assigned, copies
+        self.end_finished_reassignment()
+
+    def end_finished_reassignment(self) -> None:
+        """Call after each change of the segments."""
+        if not self.is_reassigning:
+            self.former_assigned = ()
 
     def roll_over(
         self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
@@ -104,7 +133,9 @@ class PartitionImage:
         if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
         self.open = opened
-        if command.next_assigned:
+        if self.former_assigned:
+            self.end_finished_reassignment()
+        elif command.next_assigned:
             self.assigned = tuple(command.next_assigned)
         elif command.next_assigned is not None:  # the partition may have gained copies
             added = [node_id for node_id in next_members if node_id not in self.assigned]
@@ -129,6 +160,7 @@ class PartitionImage:
         count = bisect_right(self.sealed, self.log_start_offset, key=attrgetter("end_offset"))
         dropped = tuple(self.sealed[:count])
         del self.sealed[:count]
+        self.end_finished_reassignment()
         return dropped
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:

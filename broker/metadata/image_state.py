@@ -70,6 +70,10 @@ class ImageState:
         """Whether the open segment is shared, and has lost its leader. Nothing is ever appended to it again."""
         return partition.open.is_shared and not self.is_current(partition.open.leader, partition.member_incarnations[0])
 
+    def has_leader(self, partition: PartitionImage) -> bool:
+        """Whether the open segment's leader is live, and may still write it."""
+        return self.is_live(partition.open.leader) and not self.is_fenced(partition)
+
     def current_members(self, partition: PartitionImage) -> list[int]:
         """The open segment's members that are still in the incarnation in which they became members."""
         members = zip(partition.open.members, partition.member_incarnations, strict=True)

@@ -31,7 +31,12 @@ def possible_copies(image: ClusterImage, copies: int) -> int:
 def min_insync(image: ClusterImage, partition: PartitionImage, config: LogConfig) -> int:
     """How many members the open segment needs, and how many holders its seal needs."""
     copies = possible_copies(image, partition.copies)
-    return min(config.min_insync_replicas or (USUAL_MIN_INSYNC if copies >= USUAL_COPIES else 1), copies)
+    return min(config.min_insync_replicas or usual_min_insync(copies), copies)
+
+
+def usual_min_insync(copies: int) -> int:
+    """What an unset ``min.insync.replicas`` means for this many copies."""
+    return USUAL_MIN_INSYNC if copies >= USUAL_COPIES else 1
 
 
 def ring_after(node_ids: Iterable[int], node_id: int) -> list[int]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, NewPartition
-from walrusmq.broker.metadata.image import ClusterImage, TopicImage
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, AssignPartition, NewPartition
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining, possible_copies, wanted_members, with_racks_apart
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import COMPACT
@@ -76,6 +76,32 @@ def new_partition(image: ClusterImage, assigned: list[int]) -> NewPartition:
     """A partition on these nodes. Those that are down aren't members of its first segment, unless all are."""
     live = [node_id for node_id in assigned if image.is_live(node_id)]
     return NewPartition(assigned=assigned, members=[] if len(live) == len(assigned) else live or assigned[:1])
+
+
+def with_copies(image: ClusterImage, topic_id: bytes, index: int, copies: int) -> AssignPartition:
+    """The command that gives a partition this many copies. If those are fewer, its leader keeps one."""
+    partition, count = image.partition(topic_id, index), possible_copies(image, copies)
+    assigned: list[int] = []
+    if len(partition.assigned) > count:
+        nodes = [each for each in (*partition.open.members, *partition.assigned) if each in image.nodes]
+        live_first = sorted(dict.fromkeys(nodes), key=lambda each: not image.is_live(each))
+        assigned = with_racks_apart(image, live_first[:1], live_first, count)
+    return AssignPartition(topic_id=topic_id, partition=index, copies=copies, assigned=assigned)
+
+
+def assigned_with(image: ClusterImage, partition: PartitionImage, leader: int) -> list[int]:
+    """The leader, and then the assigned nodes. A leader from elsewhere pushes one of its own rack to the end."""
+    others = [each for each in partition.assigned if each != leader]
+    if leader in partition.assigned or leader not in image.nodes:
+        return [leader, *others]
+    return with_racks_apart(image, [leader], others, len(others) + 1)
+
+
+def can_lead_again(image: ClusterImage, partition: PartitionImage) -> bool:
+    """Whether the first assigned node follows the open segment, and could take over from its leader."""
+    first = partition.assigned[0]
+    is_follower = first != partition.open.leader and first in image.current_members(partition)
+    return is_follower and image.has_leader(partition) and first in _takers(image)
 
 
 def next_in_ring(image: ClusterImage, node_id: int) -> list[int]:

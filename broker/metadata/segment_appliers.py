@@ -142,6 +142,7 @@ def _changed_segment(image: ImageState, partition: PartitionImage, place: int, s
     if image.feature_level >= COPIES_LEVEL:
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment
+    partition.end_finished_reassignment()
     return segment
 
 
@@ -154,6 +155,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     if not command.holders:
         del partition.sealed[place]
         image.sealed_segment_count -= 1
+        partition.end_finished_reassignment()
         return HoldersChanged(old, None)
     is_same_log = command.generation == old.generation
     if command.generation < old.generation or command.size_bytes < 0:

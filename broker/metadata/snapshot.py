@@ -88,6 +88,8 @@ class SavedPartition:
     open: SavedOpenSegment = field(SavedOpenSegment, "0+")
     member_incarnations: list[int] = field(Array(Int64), "0+")
     copies: int = field(Int16, "6+", default=1, ignorable=True)
+    former_assigned: list[int] = field(Array(Int32), "6+", ignorable=True)
+    former_copies: int = field(Int16, "6+", default=1, ignorable=True)
 
 
 @declared_struct
@@ -280,9 +282,11 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
             last.id, last.leader, last.leader_epoch, last.first_offset, share(last.members), last.is_synced
         )
         incarnations = share(each.member_incarnations)
-        partitions.append(
-            PartitionImage(share(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies)
+        partition = PartitionImage(
+            share(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
         )
+        partition.former_assigned, partition.former_copies = share(each.former_assigned), each.former_copies
+        partitions.append(partition)
         yield
     return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import AUTO_COPIES, CreateTopic, NamedValue, NewPartition
+from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, CreateTopic, NamedValue, NewPartition
+from walrusmq.broker.metadata.members import possible_copies, usual_min_insync
 from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, new_partition, places_of_new_topic
-from walrusmq.broker.settings.topic_configs import check_together, syncs_each_batch, validate
+from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
+from walrusmq.broker.settings.topic_configs import check_together, describe, syncs_each_batch, validate
 from walrusmq.protocol.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -45,6 +47,7 @@ METADATA_LOG_NAME = "__cluster_metadata"
 #: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
 OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, "__transaction_state", "__share_group_state"))
+DEFAULT_FACTOR, OFFSETS_FACTOR = "default.replication.factor", "offsets.topic.replication.factor"
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 
@@ -52,6 +55,27 @@ _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")
 def is_internal(name: str) -> bool:
     """Whether the topic is reported to clients as internal."""
     return name in INTERNAL_TOPICS
+
+
+def default_copies(settings: Settings, name: str) -> int:
+    """The copies that `DEFAULT_FACTOR` or `OFFSETS_FACTOR` asks for."""
+    copies: int = settings.value(name)
+    return copies if copies > 1 or settings.is_given(name) else AUTO_COPIES
+
+
+def describe_topic_configs(
+    image: ClusterImage, configs: Mapping[str, str], copies: int, settings: Settings
+) -> list[ConfigRow]:
+    """All configs of a topic whose partitions should have this many copies."""
+    min_insync = usual_min_insync(possible_copies(image, copies))
+    return with_defaults(describe(configs, settings), {"min.insync.replicas": min_insync})
+
+
+def cluster_defaults(image: ClusterImage, settings: Settings) -> dict[str, int]:
+    """What a node's settings for copies come to while they are unset."""
+    copies = possible_copies(image, AUTO_COPIES) if image.feature_level >= COPIES_LEVEL else 1
+    of_new_topics = possible_copies(image, default_copies(settings, DEFAULT_FACTOR) or copies)
+    return {DEFAULT_FACTOR: copies, OFFSETS_FACTOR: copies, "min.insync.replicas": usual_min_insync(of_new_topics)}
 
 
 def validate_topic_name(name: str) -> None:
@@ -168,9 +192,8 @@ class TopicPlanner:
         """The number of copies, and each partition's nodes."""
         replicas = requested.replication_factor
         if replicas == DEFAULT_COUNT:
-            name = "offsets.topic.replication.factor"
-            name = name if requested.name == OFFSETS_TOPIC else "default.replication.factor"
-            replicas = self._settings.value(name) if self._settings.is_given(name) else AUTO_COPIES
+            is_offsets = requested.name == OFFSETS_TOPIC
+            replicas = default_copies(self._settings, OFFSETS_FACTOR if is_offsets else DEFAULT_FACTOR)
         elif replicas < 1:
             raise InvalidReplicationFactor("Replication factor must be larger than 0, or -1 to use the default value.")
         partitions = requested.num_partitions
@@ -178,7 +201,10 @@ class TopicPlanner:
             partitions = self._settings.num_partitions
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
-        copies = checked_copies(self._image, self._settings, replicas)
+        if requested.name == OFFSETS_TOPIC and requested.replication_factor == DEFAULT_COUNT:
+            copies = replicas if self._image.feature_level >= COPIES_LEVEL else 1  # groups work on fewer nodes too
+        else:
+            copies = checked_copies(self._image, self._settings, replicas)
         return copies, places_of_new_topic(self._image, self._led_counts, topic_id, copies, partitions)
 
     def _assigned_by_hand(self, requested: CreatableTopic) -> list[list[int]]:

@@ -61,6 +61,7 @@ class PartitionManager:
         self._follows_image = False
         self.led.sharing = self
         self.rollovers.seals = lambda: self._shared_segments().seals
+        self.requested_rollovers.failover = lambda: self._shared_segments().failover
         cluster.register_handlers(self._peer_handlers)
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:

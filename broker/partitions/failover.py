@@ -59,6 +59,8 @@ class Failover:
         self._seals = seals
         self._tasks = Tasks(logger)
         self._closing: set[tuple[PartitionKey, int]] = set()
+        self.unclean: set[tuple[PartitionKey, int]] = set()
+        """The segments for which an operator is waiting for an unclean election."""
         self._slots = asyncio.Semaphore(MAX_AT_ONCE)
         self._changed = asyncio.Event()
         self._is_looking = self._must_look = False
@@ -154,7 +156,8 @@ class Failover:
         question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
         sizes = await self._describe(question, members, [each for each in members.all if each in confirmed])
         has_all_live = all(each in sizes for each in members.all if each in confirmed)
-        end = safe_end(members, sizes, allows_unclean=config.allows_unclean_election and has_all_live)
+        allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
+        end = safe_end(members, sizes, allows_unclean=allows_unclean and has_all_live)
         if end is None:
             missing = ", ".join(str(each) for each in members.registered if each not in sizes)
             raise ReplicaNotAvailable(

@@ -45,6 +45,8 @@ def wanted_change(
     ]
     if image.nodes[leader].is_leaving and takers:
         return "leaving", None
+    if partition.former_assigned and partition.assigned[0] in takers:
+        return "reassigned", partition.assigned[0]
     if leader not in partition.assigned and (assigned := [each for each in partition.assigned if each in takers]):
         return "reassigned", assigned[0]
     count = possible_copies(image, partition.copies)
@@ -130,6 +132,7 @@ class MemberChanges:
                 segment.is_synced,
                 partition.member_incarnations,
                 partition.assigned,
+                partition.former_assigned,
                 partition.copies,
             )
             if key not in known:

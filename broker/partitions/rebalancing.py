@@ -1,4 +1,4 @@
-"""On the controller, moves partitions to nodes that have joined or returned and lead too few."""
+"""On the controller, moves partitions to nodes that have joined or returned and lead too few or not their own."""
 
 from __future__ import annotations
 

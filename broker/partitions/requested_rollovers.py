@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
+    from walrusmq.broker.partitions.failover import Failover
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
@@ -30,10 +31,14 @@ if TYPE_CHECKING:
 TIMEOUT_S = 10.0
 """How long to wait for a rollover. A slower one continues in the background."""
 ASK_TIMEOUT_MS = 12_000
+POLL_S = 0.05
 
 
 class RequestedRollovers:
     """Carries out rollover requests. Used on the event loop."""
+
+    failover: Callable[[], Failover]
+    """Set before the start."""
 
     def __init__(
         self,
@@ -66,25 +71,57 @@ class RequestedRollovers:
 
         Raises a KafkaError if it failed, or if the outcome isn't known yet.
         """
-        leader = self._image.partition(topic_id, index).open.leader
-        if leader == self._me.node_id:
-            await self._roll_over_here(topic_id, index, next_leader, reason)
-            return
         request = RollOverRequest(topic_id=topic_id, partition=index, next_leader=next_leader, reason=reason)
+        await self._ask(self._image.partition(topic_id, index).open.leader, "leads the partition", request)
+
+    async def elect_uncleanly(self, topic_id: bytes, index: int, closer: int) -> None:
+        """Ask a member to close a fenced segment with what the live members have. Raises KafkaError."""
+        request = RollOverRequest(topic_id=topic_id, partition=index, reason=RolloverReason.LEADER_LOST)
+        await self._ask(closer, "should take over", request)
+
+    async def _ask(self, node_id: int, role: str, request: RollOverRequest) -> None:
+        if node_id == self._me.node_id:
+            await self._do(request)
+            return
         try:
-            response: RollOverResponse = await self._send_request(leader, request, ASK_TIMEOUT_MS)
+            response: RollOverResponse = await self._send_request(node_id, request, ASK_TIMEOUT_MS)
         except NotSent as error:
-            raise NotLeaderOrFollower(f"node {leader} leads the partition and can't be reached: {error}") from None
+            raise NotLeaderOrFollower(f"node {node_id} {role} and can't be reached: {error}") from None
         except TransportError as error:
-            raise RequestTimedOut(f"node {leader} leads the partition and didn't answer: {error}") from None
+            raise RequestTimedOut(f"node {node_id} {role} and didn't answer: {error}") from None
         if response.error_code:
             raise error_for(response.error_code, response.error_message or "")
 
     async def _answer(self, request: RollOverRequest, peer: Peer) -> RollOverResponse:
-        reason = RolloverReason.REBALANCE if request.reason == RolloverReason.REBALANCE else RolloverReason.MANUAL
-        await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+        await self._do(request)
         await self._proposer.others_have_applied()  # the node that asked may not have heard of the rollover yet
         return RollOverResponse()
+
+    async def _do(self, request: RollOverRequest) -> None:
+        if request.reason == RolloverReason.LEADER_LOST:
+            await self._close_here(request.topic_id, request.partition)
+            return
+        reason = RolloverReason.REBALANCE if request.reason == RolloverReason.REBALANCE else RolloverReason.MANUAL
+        await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+
+    async def _close_here(self, topic_id: bytes, index: int) -> None:
+        """The permission to lose records covers one segment, and ends with the request."""
+        segment_id = self._image.partition(topic_id, index).open.id
+        failover, segment = self.failover(), ((topic_id, index), segment_id)
+        until_s = asyncio.get_running_loop().time() + TIMEOUT_S
+        failover.unclean.add(segment)
+        try:
+            failover.look()
+            while (known := self._image.partition(topic_id, index)).open.id == segment_id and self._image.is_fenced(
+                known
+            ):
+                if asyncio.get_running_loop().time() >= until_s:
+                    raise RequestTimedOut(
+                        f"the partition has no leader yet: the log of node {self._me.node_id} says why"
+                    )
+                await asyncio.sleep(POLL_S)
+        finally:
+            failover.unclean.discard(segment)
 
     async def _roll_over_here(self, topic_id: bytes, index: int, next_leader: int, reason: RolloverReason) -> None:
         partition = self._led.get(topic_id, index)
@@ -92,7 +129,8 @@ class RequestedRollovers:
             raise self._led.why_not_led(topic_id, index)
         requested = None if next_leader == ANY_NODE else next_leader
         drains = is_draining(self._image, self._me.node_id)
-        if reason is RolloverReason.REBALANCE and not partition.config.travels:
+        goes_home = next_leader == self._image.partition(topic_id, index).assigned[0]
+        if reason is RolloverReason.REBALANCE and not (partition.config.travels or goes_home):
             raise PolicyViolation(f"{partition} stays where it is: it is pinned, compacted or internal")
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)

@@ -136,8 +136,10 @@ class Rollovers:
     async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
         """Choose the nodes anew, because they may have joined, left or restarted. Raises KafkaError."""
         why, leaders = RolloverReason[reason.upper()], self._candidates(partition, reason, requested)
-        copies = possible_copies(self._image, self._image.partition(partition.topic_id, partition.index).copies)
-        if copies > 1 or partition.log.segment.is_shared:
+        known = self._image.partition(partition.topic_id, partition.index)
+        if known.former_assigned and requested is None and reason in ROTATING:
+            requested, leaders = self._me.node_id, ()  # rotation pauses during a reassignment
+        if possible_copies(self._image, known.copies) > 1 or partition.log.segment.is_shared or known.former_assigned:
             await self.seals().roll_over(partition, sealed, why, leaders, requested is not None)
             return
         leader = await self._next_leader(partition, sealed, leaders)

@@ -22,6 +22,7 @@ from walrusmq.broker.metadata.members import (
     ring_after,
     wanted_members,
 )
+from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.rollovers import ROTATING, rollover_command
 from walrusmq.broker.replication.questions import Questions
@@ -171,7 +172,7 @@ class Seals:
         image = self._image
         if leader not in image.nodes:
             return []
-        preferred = () if seal.rotates else (*partition.assigned, *seal.members)
+        preferred = () if seal.rotates else (*assigned_with(image, partition, leader), *seal.members)
         unable = {*seal.failed, *(image.nodes.keys() - seal.confirmed.keys())}
         count = possible_copies(image, partition.copies)
         members = wanted_members(image, leader, count, preferred, unable | self._resting(seal))
@@ -187,7 +188,7 @@ class Seals:
         if seal.rotates:
             nodes = [*members, *partition.assigned]
         elif seal.reason in REASSIGNING and leader != partition.open.leader:
-            nodes = [leader, *partition.assigned, *members]
+            nodes = [*assigned_with(self._image, partition, leader), *members]
         else:
             return []
         return list(dict.fromkeys(nodes))[:count]

@@ -66,7 +66,7 @@ class SharedSegments:
         self._answers = Answers(parts, store, CopyReads(store, cluster.request), led.log_config, has_opened)
         questions = Questions(parts, cluster.request, self._answers, lambda: self.stream.max_lag_ms)
         self.seals = Seals(parts, questions, self._rejoins)
-        self._failover = Failover(parts, store, led, questions, self._answers, self.seals)
+        self.failover = Failover(parts, store, led, questions, self._answers, self.seals)
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
         cluster.streamed = self._followers.streamed
         store.followed.report_loss = cluster.report_loss
@@ -82,7 +82,7 @@ class SharedSegments:
             self._has_opened.set()
             self._parts.image.subscribe(self._follow)
             self._member_changes.start()
-            self._failover.look()
+            self.failover.look()
 
     async def stop(self) -> None:
         """Cancel all work, and take no more batches."""
@@ -90,14 +90,14 @@ class SharedSegments:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
-        for part in (self._failover, self._member_changes, self._followers, self._answers, self._store.followed):
+        for part in (self.failover, self._member_changes, self._followers, self._answers, self._store.followed):
             await part.stop()
         await self._tasks.end()
 
     def catch_up(self) -> None:
         """The image was replaced."""
         self._followers.catch_up()
-        self._failover.look()
+        self.failover.look()
         self._member_changes.look()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
@@ -109,7 +109,7 @@ class SharedSegments:
             case SetConfigs():
                 self.catch_up()
             case CreateTopic() | CreatePartitions():
-                self._failover.look()
+                self.failover.look()
                 self._member_changes.look_later()
             case AssignPartition() | MarkLeaving() | SetFeatureLevel():
                 self._member_changes.look()
@@ -121,7 +121,7 @@ class SharedSegments:
         else:
             self._store.followed.end(key)
         if command.reason == RolloverReason.LEADER_LOST:
-            self._failover.note_progress()
+            self.failover.note_progress()
         if command.next_leader == me:
             self._member_changes.opened(*key)
 
@@ -134,7 +134,7 @@ class SharedSegments:
                 self._rejoins.forgive()
             elif command.loss == Loss.ANY:  # a disk whose syncs fail registers again and again
                 self._rest(command.node_id)
-        self._failover.look()
+        self.failover.look()
         self._member_changes.look()
 
     def _lost(self, partition: Partition, node_id: int) -> None:

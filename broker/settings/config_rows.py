@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -69,6 +69,16 @@ def node_synonyms(name: str, settings: Settings) -> tuple[Synonym, ...]:
     if setting.default is not None:
         levels.append(Synonym(name, setting.render(setting.default), ConfigSource.DEFAULT))
     return tuple(levels)
+
+
+def with_defaults(rows: Iterable[ConfigRow], defaults: Mapping[str, int]) -> list[ConfigRow]:
+    """The rows, with these values for configs that are set nowhere. Such defaults depend on the cluster's size."""
+    return [_with_default(row, str(defaults[row.name])) if row.name in defaults else row for row in rows]
+
+
+def _with_default(row: ConfigRow, value: str) -> ConfigRow:
+    synonyms = [each._replace(value=value) if each.source is ConfigSource.DEFAULT else each for each in row.synonyms]
+    return row._replace(value=value if row.source is ConfigSource.DEFAULT else row.value, synonyms=tuple(synonyms))
 
 
 def select(rows: Iterable[ConfigRow], names: list[str] | None) -> list[ConfigRow]:

@@ -179,7 +179,8 @@ class Settings(TopicDefaults):
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),
         True,
-        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number.",
+        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. "
+        "Those that don't rotate return to their first assigned node.",
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),

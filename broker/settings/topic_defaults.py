@@ -45,7 +45,9 @@ class TopicDefaults:
         "it grows.",
     )
     offsets_topic_replication_factor: int = kafkas(
-        Short(1), 1, "The number of copies for __consumer_offsets when it is created. If unset, like that of topics."
+        Short(1),
+        1,
+        "The number of copies for __consumer_offsets when it is created, as far as there are nodes. If unset: three.",
     )
     allow_fewer_replicas: bool = ours(
         Boolean(),

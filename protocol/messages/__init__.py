@@ -80,6 +80,7 @@ API_BY_KEY: dict[int, Api] = {
         Api(36, "SaslAuthenticate", 0, 2),
         Api(37, "CreatePartitions", 0, 3),
         Api(42, "DeleteGroups", 0, 3),
+        Api(43, "ElectLeaders", 0, 2),
         Api(44, "IncrementalAlterConfigs", 0, 1),
         Api(45, "AlterPartitionReassignments", 0, 1),
         Api(46, "ListPartitionReassignments", 0, 0),

@@ -1,6 +1,7 @@
 """AlterPartitionReassignments: move partitions to other nodes (KIP-455).
 
-A tagged field of our own asks for a rollover to whichever node is next. Kafka has no request for that.
+Tagged fields of our own ask for a rollover to whichever node is next, and for a number of copies on whichever nodes.
+Kafka has no request for those.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String
 from walrusmq.protocol.schema import field, message, struct
+
+SAME_COPIES = -1
 
 
 @struct
@@ -34,6 +37,8 @@ class AlterPartitionReassignmentsRequest:
     allow_replication_factor_change: bool = field(Bool, "1+", default=True)
     topics: list[ReassignableTopic] = field(Array(ReassignableTopic), "0+")
     to_next_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=SAME_COPIES)
+    """Give each partition this many copies, whatever its ``replicas``. 0 means three, as far as there are nodes."""
 
 
 @struct

@@ -1,6 +1,6 @@
 """DescribeTopicPartitions: topics and their partitions, page by page (KIP-966).
 
-Segments, which Kafka has no fields for, come in tagged fields of our own, and only on request.
+Segments and copies, which Kafka has no fields for, come in tagged fields of our own, and only on request.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ class DescribeTopicPartitionsRequest:
     response_partition_limit: int = field(Int32, "0+", default=2000)
     cursor: Cursor | None = field(Cursor, "0+", nullable="0+", default=None)
     include_segments: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
+    """Sent by clients that know that a segment can have several copies."""
 
 
 @struct
@@ -61,6 +63,10 @@ class DescribeTopicPartitionsResponsePartition:
     last_known_elr: list[int] | None = field(Array(Int32), "0+", nullable="0+", default=None)
     offline_replicas: list[int] = field(Array(Int32), "0+", ignorable=True)
     segments: list[SegmentDetails] = field(Array(SegmentDetails), "0+", tag=FIRST_OWN_TAG)
+    copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=-1)
+    """How many it should have; 0 means three, as far as there are nodes."""
+    segments_lacking_copies: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2)
+    """The sealed segments that have fewer on live nodes."""
 
 
 @struct

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, cast
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.handlers.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.metadata.commands import CommandListener, RegisterNode, decode_command, encode_command
 from walrusmq.broker.metadata.image import ClusterImage
@@ -103,6 +104,8 @@ class FakeNode:
         self.producer_ids = ProducerIds()
         self.slicer = TimeSlicer()
         self.shared_work = SharedWork()
+        self.disconnected: set[int] = set()
+        self.failovers = FailoverWaits(self.image, lambda node_id: node_id not in self.disconnected, self.slicer)
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.metadata_entries: ImageCache[Any] = ImageCache(self.image)
         self.encoded_responses: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_RESPONSES)
@@ -115,7 +118,8 @@ class FakeNode:
         self.me.incarnation = self.join(1)
 
     def apply(self, command: Any) -> Any:
-        return self.image.apply(self.image.applied_index + 1, decode_command(encode_command(command)))
+        payload = encode_command(command, self.image.feature_level)
+        return self.image.apply(self.image.applied_index + 1, decode_command(payload))
 
     def join(self, node_id: int, rack: str | None = None, **listeners: tuple[str, int]) -> int:
         registered = [CommandListener(name=name, host=host, port=port) for name, (host, port) in listeners.items()]
@@ -132,6 +136,8 @@ class FakeNode:
         if refusal is not None:
             raise refusal
         return self.apply(command)
+
+    propose_batched = propose
 
     async def others_have_applied(self) -> None:
         """Do nothing: there are no other nodes to wait for."""

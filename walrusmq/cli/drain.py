@@ -13,12 +13,11 @@ import click
 from walrusmq.cli.commands import Failed, count, show_result
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.nodes import UP, walrusmq_nodes
+from walrusmq.cli.replicas import pages
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.client.errors import the_one
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse,
-    DescribeTopicPartitionsResponseTopic,
     TopicRequest,
 )
 from walrusmq.protocol.messages.incremental_alter_configs import (
@@ -88,11 +87,15 @@ async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncItera
 
 
 async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
-    """Wait until the node has sent its committed offsets to the groups' new coordinators."""
+    """Wait until the groups' new coordinators have all committed offsets that the node has."""
     while True:
-        request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=OFFSETS_TOPIC)], include_segments=True)
-        partitions = [each async for topic in _pages(request, admin) for each in topic.partitions]
-        if not any(node_id in segment.members for each in partitions for segment in each.segments):
+        topics = [TopicRequest(name=OFFSETS_TOPIC)]
+        request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
+        partitions = [each async for topic in pages(request, admin) for each in topic.partitions]
+        held = [
+            (each.leader_id, segment.members) for each in partitions for segment in each.segments if segment.size_bytes
+        ]
+        if all(leader in members for leader, members in held if node_id in members):
             return
         await asyncio.sleep(POLL_S)
 
@@ -132,19 +135,7 @@ async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
     """Ask for segments too: only then does a gateway name the real leaders."""
     return {
         (topic.name or "", each.partition_index)
-        async for topic in _pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)
+        async for topic in pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)
         for each in topic.partitions
         if each.leader_id == node_id
     }
-
-
-async def _pages(
-    request: DescribeTopicPartitionsRequest, admin: Admin
-) -> AsyncIterator[DescribeTopicPartitionsResponseTopic]:
-    while True:
-        response: DescribeTopicPartitionsResponse = await admin.ask(request, version=VERSION)
-        for topic in response.topics:
-            yield topic
-        if response.next_cursor is None:
-            return
-        request.cursor = response.next_cursor

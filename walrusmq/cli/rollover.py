@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 VERSION = 0
+"""In this version, and with our client id, a single replica only names the next leader."""
 TIMEOUT_MS = 20_000
 """Shorter than the command's own request timeout."""
 PARTITIONS_AT_ONCE = 100
@@ -41,7 +42,7 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
     """Start a topic's next segments on other nodes.
 
     This seals the open segment of each partition. The next one opens on the next node, or on the same one if the topic
-    is compacted, is internal, or has walrus.rotation=off. Clients notice nothing.
+    is compacted, is internal, or has walrus.rotation=off. It keeps its number of copies. Clients notice nothing.
     """
     from walrusmq.client.admin import Admin
 

@@ -55,7 +55,9 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str
 
 async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartitionsResponsePartition]:
     """All partitions of a topic with their segments, page by page. Raises Failed or a ClientError."""
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
+    request = DescribeTopicPartitionsRequest(
+        topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
+    )
     found: list[DescribeTopicPartitionsResponsePartition] = []
     while True:
         response: DescribeTopicPartitionsResponse = await admin.ask(request, version=VERSION)

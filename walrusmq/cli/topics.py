@@ -10,6 +10,7 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.replicas import AUTO, Copies, Replicas, find_copies, replicas_option, what_happens_next
 from walrusmq.cli.tables import show_table
 from walrusmq.client.gaps import Gaps, count_between, find_gaps
 from walrusmq.client.metadata import TopicPartition
@@ -66,13 +67,19 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_topics()
+        copies = {} if quiet and not as_json else await find_copies(admin, found)
     if as_json:
-        click.echo(json.dumps([{"topic": each.name, "partitions": len(each.partitions)} for each in found], indent=2))
+        rows = [
+            {"topic": each.name, "partitions": len(each.partitions), "replicas": copies[each.name].count}
+            for each in found
+        ]
+        click.echo(json.dumps(rows, indent=2))
     elif quiet:
         for each in found:
             tell(each.name)
     elif found:
-        show_table(("TOPIC", "PARTITIONS"), [(each.name, str(len(each.partitions))) for each in found])
+        cells = [(each.name, str(len(each.partitions)), str(copies[each.name].count)) for each in found]
+        show_table(("TOPIC", "PARTITIONS", "REPLICAS"), cells)
     else:
         click.echo("There are no topics. Create one: walrusmq topics create NAME", err=True)
 
@@ -80,14 +87,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 @topics.command("create")
 @click.argument("name", metavar="TOPIC")
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Default: the broker's num.partitions.")
-@click.option(
-    "-r",
-    "--replicas",
-    "--replication-factor",
-    type=click.IntRange(1),
-    metavar="N",
-    help="Copies of each partition. WalrusMQ keeps one.",
-)
+@replicas_option("Default: the broker's default.replication.factor, or auto.")
 @config_option
 @click.option("--if-missing", is_flag=True, help="Do nothing if the topic exists.")
 @json_option
@@ -95,7 +95,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 async def create(
     name: str,
     partitions: int | None,
-    replicas: int | None,
+    replicas: Replicas | None,
     config: dict[str, str],
     if_missing: bool,
     as_json: bool,
@@ -112,7 +112,7 @@ async def create(
             await admin.create_topic(
                 name,
                 partitions=partitions or CLUSTER_DEFAULT,
-                replication_factor=replicas or CLUSTER_DEFAULT,
+                replication_factor=replicas if isinstance(replicas, int) else CLUSTER_DEFAULT,
                 configs=config,
             )
         except BrokerError as error:
@@ -120,6 +120,8 @@ async def create(
                 raise
             is_new = False
         (made,) = await admin.describe_topics(name)
+        if is_new and replicas == AUTO and not (await find_copies(admin, [made]))[name].is_auto:
+            await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
     if is_new or as_json:
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}
         show_result(as_json, result, f"created {name} with {count(len(made.partitions), 'partition')}")
@@ -132,14 +134,16 @@ async def create(
 @json_option
 @bootstrap_option
 async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> None:
-    """Show each partition's leader and offsets.
+    """Show each partition's leader, copies and offsets.
 
     Settings that the topic overrides are listed below the partitions.
     """
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
-        described = [await _topic_details(admin, await existing(admin, name)) for name in names]
+        found = [await existing(admin, name) for name in names]
+        described = [await _topic_details(admin, topic) for topic in found]
+        copies = await find_copies(admin, found)
         gaps = {} if as_json else await find_gaps(admin.describe_segments, names)
     if as_json:
         click.echo(json.dumps(described, indent=2))
@@ -147,7 +151,7 @@ async def describe(names: tuple[str, ...], as_json: bool, bootstrap: str) -> Non
     for number, details in enumerate(described):
         if number:
             click.echo()
-        _show(details, gaps)
+        _show(details, gaps, copies[details["topic"]])
 
 
 async def existing(admin: Admin, name: str) -> TopicDescription:
@@ -187,7 +191,7 @@ async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any
     }
 
 
-def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
+def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps], copies: Copies) -> None:
     partitions = details["partitions"]
     led = [each for each in partitions if each["end_offset"] is not None]
     spans = {
@@ -208,40 +212,62 @@ def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps]) -> None:
         for each in partitions
     ]
     show_table(("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "FIRST", "END"), rows)
+    if copies.is_worth_telling:
+        tell(str(copies))
     for name, value in details["configs"].items():
         tell(f"{name}={value}")
 
 
 @topics.command("alter")
-@click.argument("name", metavar="TOPIC")
+@click.argument("names", metavar="TOPIC...", nargs=-1)
+@click.option("--all", "is_all", is_flag=True, help="Change all topics, except internal ones.")
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Raise the number of partitions to N.")
+@replicas_option("Records are copied in the background.")
 @config_option
 @click.option("--reset", multiple=True, metavar="NAME", help="Reset a setting to the broker's value.")
 @json_option
 @bootstrap_option
 async def alter(
-    name: str, partitions: int | None, config: dict[str, str], reset: tuple[str, ...], as_json: bool, bootstrap: str
+    names: tuple[str, ...],
+    is_all: bool,
+    partitions: int | None,
+    replicas: Replicas | None,
+    config: dict[str, str],
+    reset: tuple[str, ...],
+    as_json: bool,
+    bootstrap: str,
 ) -> None:
-    """Change the settings of a topic, or add partitions.
+    """Change the settings or the copies of topics, or add partitions.
 
     After you add partitions, a key may map to a different partition.
     """
     from walrusmq.client.admin import Admin
 
     changes: dict[str, str | None] = {**config, **dict.fromkeys(reset)}
-    if not changes and partitions is None:
-        raise click.UsageError("say what to change, for example --config retention.ms=7d or --partitions 6")
+    if bool(names) == is_all:
+        raise click.UsageError("name the topics, or use --all")
+    if not changes and partitions is None and replicas is None:
+        raise click.UsageError(
+            "say what to change, for example --config retention.ms=7d, --partitions 6 or --replicas 3"
+        )
     async with Admin(bootstrap) as admin:
-        before = await existing(admin, name)
-        if changes:
-            await admin.alter_configs(name, changes)
-        if partitions is not None:
-            await admin.add_partitions(name, partitions)
-    show_result(
-        as_json,
-        {"topic": name, "partitions": partitions or len(before.partitions), "configs": changes},
-        f"changed {name}",
-    )
+        found = (
+            await admin.describe_topics() if is_all else [await existing(admin, name) for name in dict.fromkeys(names)]
+        )
+        for topic in found:
+            result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}
+            if changes:
+                await admin.alter_configs(topic.name, changes)
+            if partitions is not None:
+                await admin.add_partitions(topic.name, partitions)
+            if replicas is not None:
+                await admin.alter_replicas(topic.name, replicas)
+                result["replicas"] = replicas
+            show_result(as_json, result, f"changed {topic.name}")
+        if not found:
+            tell("There are no topics.", err=True)
+        elif replicas is not None and not as_json:
+            tell(what_happens_next(await find_copies(admin, found)))
 
 
 @topics.command("delete")

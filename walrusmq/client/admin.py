@@ -6,11 +6,13 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from functools import partial
 from types import TracebackType
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from walrusmq.client.cluster import Backoff, Cluster, bounded
 from walrusmq.client.committed import commit, decode_assignment, fetch_committed
+from walrusmq.client.copies import PASSING, ask_for_copies, copies_of, copies_requests
 from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, counted, the_one
 from walrusmq.client.metadata import Node, TopicPartition, can_name_a_topic
 from walrusmq.client.offsets import Moment, find_offsets, find_segments, timestamp_of
@@ -279,6 +281,22 @@ class Admin(AsyncioOnly):
         request = CreatePartitionsRequest(topics=[topic], timeout_ms=self._timeout_ms)
         await self._change(f"adding partitions to {name}", request, lambda response: response.results)
         await self._wait_for_leaders(name, total)
+
+    @bounded
+    async def alter_replicas(self, topic: str, replicas: int | Literal["auto"]) -> None:
+        """Set how many copies a topic has. ``"auto"`` is three, or one on each node of a smaller cluster.
+
+        The cluster chooses the nodes, and copies the records in the background. Apache Kafka has no equivalent.
+
+        >>> async with Admin("localhost:9092") as admin:
+        ...     await admin.create_topic("ledger", replication_factor=1)
+        ...     await admin.alter_replicas("ledger", "auto")
+        """
+        copies = copies_of(replicas)
+        for request in copies_requests(topic, len((await self.describe_topics(topic))[0].partitions), copies):
+            await self._retry(
+                f"changing the copies of {topic}", partial(ask_for_copies, self._cluster, request), PASSING
+            )
 
     async def _wait_for_leaders(self, name: str, partitions: int) -> None:
         """Kafka answers before the partitions can be used."""

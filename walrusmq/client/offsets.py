@@ -153,7 +153,9 @@ async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
 
 async def _ask_for_segments(cluster: Cluster, topic: str) -> list[Segment]:
     segments: list[Segment] = []
-    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=topic)], include_segments=True)
+    request = DescribeTopicPartitionsRequest(
+        topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
+    )
     while True:
         response = await cluster.ask(request)
         for found in response.topics:

@@ -10,7 +10,10 @@ ANY_NODE = -1
 
 @message(api_key=10016, kind="request", versions="0", flexible="0+")
 class RollOverRequest:
-    """``next_leader`` should lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason."""
+    """``next_leader`` should lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason.
+
+    With LEADER_LOST, it goes to a member of a fenced segment, and asks for an unclean election.
+    """
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")

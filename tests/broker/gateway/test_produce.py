@@ -35,6 +35,7 @@ STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER
 class PlayedLink:
     def __init__(self) -> None:
         self.got: list[int] = []
+        self.failure: str | None = None
         self.unanswered: deque[Done] = deque()
 
     def send(self, parts: list[Any], done: Done) -> None:
@@ -57,7 +58,10 @@ class Stage:
         self.link = PlayedLink()
         self._answers: list[Deferred] = []
         segment = SimpleNamespace(leader=1, leader_epoch=0)
-        upstreams = SimpleNamespace(open_segment=lambda *_: segment, retries=0)
+        self.is_failing_over = False
+        upstreams = SimpleNamespace(
+            open_segment=lambda *_: segment, is_failing_over=lambda *_: self.is_failing_over, retries=0
+        )
         links: Any = SimpleNamespace(upstreams=upstreams, to=lambda _: self.link)
         node: Any = SimpleNamespace(clock=SystemClock(), slicer=TimeSlicer())
         lanes = Lanes(links, node, RequestMemory(1 << 20))
@@ -114,6 +118,28 @@ async def test_after_a_lost_answer_only_the_client_retries_and_no_later_batch_ov
     stage.send(1, 2, 3)
     fresh.answer(STORED)
     assert fresh.got == [1, 2, 3]
+
+
+async def test_batches_wait_for_a_failover_in_place_of_an_error() -> None:
+    stage = Stage()
+    broken, fresh = stage.change_link()
+    broken.failure, stage.is_failing_over = "killed", True
+    stage.send(1, 2)
+    assert (stage.codes, fresh.got) == ([None, None], [])
+    stage.is_failing_over = False
+    await until(lambda: fresh.got == [1])
+    fresh.answer(STORED, STORED)
+    assert stage.codes == [STORED] * 2
+
+
+@pytest.mark.parametrize("unknown", [TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND])
+async def test_an_unknown_outcome_is_passed_on_and_no_later_batch_overtakes(unknown: ErrorCode) -> None:
+    stage = Stage()
+    stage.send(1, 2)
+    deposed, fresh = stage.change_link()
+    deposed.answer(unknown, NOT_LEADER)
+    await until(lambda: None not in stage.codes or bool(fresh.got))
+    assert (stage.codes, fresh.got) == ([unknown, NOT_LEADER], [])
 
 
 async def test_the_client_gets_the_error_if_no_node_takes_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments: requests that move nothing. Real moves are in ``tests/cluster``."""
+"""AlterPartitionReassignments: requests that move nothing. Real moves are in ``test_reassignments_and_elections``."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.handler_fakes import FakeNode, answer
 
 from walrusmq.broker.handlers.create_partitions import create_partitions
-from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, CreateTopic, NewPartition, SetFeatureLevel
 from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, InvalidPartitions
 from walrusmq.protocol.messages.create_partitions import (
@@ -22,11 +22,16 @@ from walrusmq.protocol.messages.create_partitions import (
 
 def with_topics(*names: str, assigned: list[int] | None = None, partitions: int = 2) -> FakeNode:
     node = FakeNode()
+    node.apply(SetFeatureLevel(level=COPIES_LEVEL))
     for other in (2, 3):
         node.join(other)
     for name in names:
         parts = [NewPartition(assigned=assigned or [1]) for _ in range(partitions)]
-        node.apply(CreateTopic(topic_id=name.encode().rjust(16, b"_")[:16], name=name, partitions=parts))
+        node.apply(
+            CreateTopic(
+                topic_id=name.encode().rjust(16, b"_")[:16], name=name, partitions=parts, copies=len(parts[0].assigned)
+            )
+        )
     return node
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.describe_configs import describe_configs
+from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.without_effect import TOPIC_CONFIGS_WITHOUT_EFFECT
@@ -51,7 +52,9 @@ CHANGEABLE_IN_KAFKA = frozenset(
         "max.connections",
         "max.connections.per.ip",
         "message.max.bytes",
+        "min.insync.replicas",
         "producer.id.expiration.ms",
+        "unclean.leader.election.enable",
     )
 )
 
@@ -59,15 +62,17 @@ CHANGEABLE_IN_KAFKA = frozenset(
 class Asker:
     """Sends DescribeConfigs to a fake node that has only settings and topics."""
 
-    def __init__(self, **given: str) -> None:
+    def __init__(self, nodes: int = 1, **given: str) -> None:
         settings = Settings.load({name.replace("_", "."): text for name, text in given.items()})
+        auto, one = [SimpleNamespace(copies=AUTO_COPIES)], [SimpleNamespace(copies=1)]
         topics = {
-            "plain": SimpleNamespace(configs={}),
-            "own": SimpleNamespace(configs={"retention.ms": "5000", "max.message.bytes": " +3000"}),
+            "plain": SimpleNamespace(configs={}, partitions=auto),
+            "own": SimpleNamespace(configs={"retention.ms": "5000", "max.message.bytes": " +3000"}, partitions=one),
         }
+        registered = dict.fromkeys(range(nodes), SimpleNamespace(is_leaving=False))
         node = SimpleNamespace(
             settings=settings,
-            image=SimpleNamespace(topics_by_name=topics),
+            image=SimpleNamespace(topics_by_name=topics, nodes=registered, feature_level=COPIES_LEVEL),
             me=NodeIdentity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )
         connection = SimpleNamespace(local_host="127.0.0.1", local_port=9092)
@@ -276,3 +281,19 @@ def test_a_secret_is_listed_without_its_value() -> None:
     assert (config.value, config.is_sensitive, config.config_type) == (None, True, PASSWORD)
     assert [synonym.value for synonym in config.synonyms] == [None]
     assert secret not in repr(config)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "given", "expected"),
+    [
+        (2, {}, "1 1 2 1"),
+        (5, {}, "2 1 3 2"),
+        (3, {"min_insync_replicas": "1"}, "1 1 3 1"),
+        (3, {"default_replication_factor": "1"}, "2 1 1 1"),
+    ],
+)
+def test_unset_settings_for_copies_show_what_is_in_effect(nodes: int, given: dict[str, str], expected: str) -> None:
+    asker = Asker(nodes, **given)
+    rows = [asker.ask(TOPIC, name)[1]["min.insync.replicas"] for name in ("plain", "own")]
+    rows += [asker.ask(NODE, "7")[1][name] for name in ("default.replication.factor", "min.insync.replicas")]
+    assert [row.value for row in rows] == expected.split()

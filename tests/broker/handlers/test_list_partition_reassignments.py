@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: the list is always empty."""
+"""ListPartitionReassignments: filters. Real reassignments are in ``test_reassignments_and_elections``."""
 
 from __future__ import annotations
 

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.handler_fakes import FakeNode
 
-from walrusmq.broker.metadata import placement
-from walrusmq.broker.metadata.commands import CreateTopic, EndSession
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, CreateTopic, EndSession, SetFeatureLevel
+from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.metadata.topics import (
     MAX_PARTITIONS_PER_REQUEST,
     TopicPlanner,
@@ -63,18 +61,12 @@ def with_topics(*names: str) -> FakeNode:
     return node
 
 
-def cluster(size: int) -> FakeNode:
-    node = FakeNode()
+def cluster(size: int, **settings: Any) -> FakeNode:
+    node = FakeNode(**settings)
+    node.apply(SetFeatureLevel(level=COPIES_LEVEL))
     for node_id in range(2, size + 1):
         node.join(node_id)
     return node
-
-
-@pytest.fixture
-def copies() -> Iterator[None]:
-    """Allow replicas. Nothing replicates data yet, but the planner can already place them."""
-    with patch.object(placement, "MAX_REPLICAS", 6):
-        yield
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "x" * 249, "...", "-", "__consumer_offsets"])
@@ -110,7 +102,7 @@ def test_a_plan_has_the_requested_partitions_and_id() -> None:
     assert [partition.assigned for partition in command.partitions] == [[1], [1], [1]]
 
 
-def test_minus_one_means_the_nodes_defaults(copies: None) -> None:
+def test_minus_one_means_the_nodes_defaults() -> None:
     node = cluster(3)
     node.settings.num_partitions, node.settings.default_replication_factor = 4, 2
     command = plan(wanted("t", -1, -1), node)
@@ -139,8 +131,7 @@ def test_placement_spreads_leaders_and_replicas_evenly(
     nodes: int, partitions: int, data: st.DataObject, topic_id: bytes
 ) -> None:
     replicas = data.draw(st.integers(1, nodes))
-    with patch.object(placement, "MAX_REPLICAS", nodes):
-        command = plan(wanted("t", partitions, replicas), cluster(nodes), topic_id)
+    command = plan(wanted("t", partitions, replicas), cluster(nodes), topic_id)
     assigned = [partition.assigned for partition in command.partitions]
     assert all(len(set(each)) == replicas for each in assigned)
     for counts in (Counter(each[0] for each in assigned), Counter(node for each in assigned for node in each)):
@@ -156,7 +147,7 @@ def test_single_partition_topics_are_led_by_different_nodes() -> None:
 
 def test_new_partitions_go_to_the_live_nodes_that_lead_the_fewest() -> None:
     node = cluster(3)
-    node.apply(EndSession(node_id=3, incarnation=3))
+    node.apply(EndSession(node_id=3, incarnation=node.image.nodes[3].incarnation))
     planner = TopicPlanner(node.image, node.settings)
     asked = [planner.plan(wanted(f"t{n}"), bytes([n] * 16)) for n in range(10)]
     assert Counter(each.partitions[0].assigned[0] for each in asked) == {1: 5, 2: 5}
@@ -169,9 +160,11 @@ def test_new_partitions_go_to_the_live_nodes_that_lead_the_fewest() -> None:
     assert Counter(node.image.led_counts) + Counter(leaders) == {1: 3, 2: 3, 3: 3}
 
 
-def test_more_than_one_replica_is_not_supported() -> None:
-    assert code(wanted(replicas=2), cluster(3)) is ErrorCode.INVALID_REPLICATION_FACTOR
-    assert code(by_hand((0, [1, 2])), cluster(3)) is ErrorCode.INVALID_REPLICA_ASSIGNMENT
+def test_several_replicas_wait_for_the_feature_level() -> None:
+    node = FakeNode()
+    node.join(2)
+    assert code(wanted(replicas=2), node) is ErrorCode.INVALID_REPLICATION_FACTOR
+    assert code(by_hand((0, [1, 2])), node) is ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
 
 def test_an_existing_topic_is_refused_whatever_else_is_wrong() -> None:
@@ -191,7 +184,7 @@ def test_the_metadata_logs_name_is_refused() -> None:
     assert code(wanted("__cluster_metadata")) is ErrorCode.INVALID_REQUEST
 
 
-def test_nodes_can_be_assigned_by_hand_in_any_order(copies: None) -> None:
+def test_nodes_can_be_assigned_by_hand_in_any_order() -> None:
     command = plan(by_hand((1, [2, 1]), (0, [1, 2])), cluster(2))
     assert [partition.assigned for partition in command.partitions] == [[1, 2], [2, 1]]
 
@@ -254,3 +247,29 @@ def test_one_request_creates_a_bounded_number_of_partitions() -> None:
         check_partition_total([wanted(partitions=-5000), wanted(partitions=MAX_PARTITIONS_PER_REQUEST + 1)], settings)
     with pytest.raises(PolicyViolation):
         check_partition_total([wanted(partitions=MAX_PARTITIONS_PER_REQUEST), by_hand((0, [1]))], settings)
+
+
+@pytest.mark.parametrize("level", [1, COPIES_LEVEL])
+def test_the_offsets_topic_is_created_even_if_there_are_too_few_nodes_for_its_copies(level: int) -> None:
+    node = FakeNode(offsets_topic_replication_factor=3, default_replication_factor=3, min_insync_replicas=2)
+    if level > 1:
+        node.apply(SetFeatureLevel(level=level))
+    command = plan(wanted("__consumer_offsets", replicas=-1), node)
+    assert (command.copies, command.partitions[0].assigned) == (3 if level > 1 else 1, [1])
+
+
+def test_more_copies_than_nodes_need_a_setting_that_the_refusal_names() -> None:
+    with pytest.raises(KafkaError, match=r"allow\.fewer\.replicas"):
+        plan(wanted(replicas=3), cluster(2))
+    command = plan(wanted(replicas=3), cluster(2, allow_fewer_replicas=True))
+    assert (command.copies, sorted(command.partitions[0].assigned)) == (3, [1, 2])
+
+
+def test_copies_are_in_different_racks_also_under_a_leader_from_elsewhere() -> None:
+    node = cluster(1)
+    racks = dict(enumerate("aabbcc", 1))
+    for node_id, rack in racks.items():
+        node.join(node_id, rack)
+    for partition in node.apply(plan(wanted("t", 6, -1), node)).partitions:
+        for leader in racks:
+            assert sorted(racks[each] for each in assigned_with(node.image, partition, leader)[:3]) == ["a", "b", "c"]

@@ -1,0 +1,84 @@
+"""ElectLeaders: move partitions to their first assigned nodes, or give leaders to those without (KIP-460)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.partition_changes import Change, Outcome, carry_out, refuse, topic_with
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.placement import can_lead_again
+from walrusmq.broker.replication.closing import closers, members_of
+from walrusmq.broker.server.handling import handles
+from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
+from walrusmq.protocol.messages.elect_leaders import (
+    PREFERRED,
+    UNCLEAN,
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    PartitionResult,
+    ReplicaElectionResult,
+)
+
+
+class ElectionNotNeeded(KafkaError):
+    """The partition has the leader that the election would give it."""
+
+    code = ErrorCode.ELECTION_NOT_NEEDED
+
+
+class PreferredLeaderNotAvailable(KafkaError):
+    """The first assigned node can't take over now."""
+
+    code = ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
+
+
+class EligibleLeadersNotAvailable(KafkaError):
+    """No member of the open segment is live."""
+
+    code = ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
+
+
+@handles(ElectLeadersRequest)
+async def elect_leaders(request: ElectLeadersRequest, context: Context) -> ElectLeadersResponse:
+    """Answer once the partitions have their leaders. A request for all partitions omits those that need nothing."""
+    results: dict[str, list[PartitionResult]] = {}
+    changes: list[tuple[Change, Outcome]] = []
+    async for name, index in context.slicer.each(_requested(request, context.node.image)):
+        outcome = PartitionResult(partition_id=index, error_message=None)
+        try:
+            changes.append((_plan(context.node, request.election_type, name, index), outcome))
+        except KafkaError as error:
+            refuse(outcome, error)
+        if request.topic_partitions is not None or outcome.error_code != ErrorCode.ELECTION_NOT_NEEDED:
+            results.setdefault(name, []).append(outcome)
+    await carry_out(changes, request.timeout_ms, context)
+    topics = [ReplicaElectionResult(topic=name, partition_result=each) for name, each in results.items()]
+    return ElectLeadersResponse(replica_election_results=topics)
+
+
+def _requested(request: ElectLeadersRequest, image: ClusterImage) -> Iterator[tuple[str, int]]:
+    if request.topic_partitions is None:
+        return ((topic.name, index) for topic in list(image.topics.values()) for index in range(len(topic.partitions)))
+    return ((topic.topic, index) for topic in request.topic_partitions for index in topic.partitions)
+
+
+def _plan(node: Services, election_type: int, name: str, index: int) -> Change:
+    """Raises the errors of this module, InvalidRequest and UnknownTopicOrPartition."""
+    if election_type not in (PREFERRED, UNCLEAN):
+        raise InvalidRequest(f"Unknown election type {election_type}")
+    image = node.image
+    topic = topic_with(image, name, index)
+    partition = topic.partitions[index]
+    has_leader, preferred = image.has_leader(partition), partition.assigned[0]
+    if has_leader and (election_type == UNCLEAN or partition.open.leader == preferred):
+        raise ElectionNotNeeded("Leader election not needed for topic partition.")
+    if election_type == PREFERRED:
+        if not can_lead_again(image, partition):
+            raise PreferredLeaderNotAvailable(f"node {preferred} isn't in sync, or is draining or leaving")
+        return partial(node.requested_rollovers.roll_over, topic.id, index, preferred)
+    live = closers(image, members_of(image, partition), int.from_bytes(topic.id[:4]) + index)
+    if not live:
+        raise EligibleLeadersNotAvailable("no node that has the open segment is live")
+    return partial(node.requested_rollovers.elect_uncleanly, topic.id, index, live[0])

@@ -1,0 +1,81 @@
+"""Holds answers back while a partition is about to get a new leader.
+
+A failover takes a fraction of a second. A client that is told of a dead leader, or of none, backs off for longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable
+
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.runtime.time_slicer import TimeSlicer
+
+MAX_WAIT_S = 0.8
+"""Counted from the last change of a node, so that a lasting outage doesn't slow every answer."""
+RECHECK_S = 0.1
+"""A connection can return without a change of the image."""
+
+
+class FailoverWaits:
+    """Used on the event loop."""
+
+    def __init__(self, image: ClusterImage, is_connected: Callable[[int], bool], slicer: TimeSlicer) -> None:
+        self._image = image
+        self._is_connected = is_connected
+        self._slicer = slicer
+        self._nodes: object = None
+        """What was last seen of the nodes."""
+        self._until_s = 0.0
+        self._changed: asyncio.Event | None = None
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether a node has changed so recently that a failover may be under way."""
+        if len(self._image.nodes) < 2:
+            return False
+        nodes = [(each.incarnation, each.is_live, self._is_connected(each.id)) for each in self._image.nodes.values()]
+        now_s = asyncio.get_running_loop().time()
+        if nodes != self._nodes:
+            self._nodes, self._until_s = nodes, now_s + MAX_WAIT_S
+        return now_s < self._until_s
+
+    def is_under_way(self, partition: PartitionImage) -> bool:
+        """Whether the partition's leader has just gone, and another member can take over."""
+        return self._needs_leader(partition) and self.is_possible
+
+    def _needs_leader(self, partition: PartitionImage) -> bool:
+        """Clients notice a crash when this node does, which is before the fence."""
+        segment, image = partition.open, self._image
+        has_lost = segment.is_shared and (image.is_fenced(partition) or not self._is_connected(segment.leader))
+        return has_lost and any(map(image.is_live, segment.members))
+
+    async def wait(self, partitions: Iterable[PartitionImage]) -> None:
+        """Return once none of these partitions has a failover under way, or after `MAX_WAIT_S`."""
+        if not self.is_possible:
+            return
+        loop = asyncio.get_running_loop()
+        until_s = loop.time() + MAX_WAIT_S
+        async for partition in self._slicer.each(partitions):
+            while self.is_under_way(partition) and (left_s := until_s - loop.time()) > 0:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(min(left_s, RECHECK_S)):
+                        await self._next_change().wait()
+
+    async def wait_for(self, partition: PartitionImage | None) -> None:
+        """Like `wait`, for one partition or none."""
+        if partition is not None and self._needs_leader(partition):
+            await self.wait([partition])
+
+    def _next_change(self) -> asyncio.Event:
+        if self._changed is None:
+            self._changed = asyncio.Event()
+            self._image.subscribe(self._wake)
+        return self._changed
+
+    def _wake(self, *_: object) -> None:
+        assert self._changed is not None
+        self._image.unsubscribe(self._wake)
+        self._changed.set()
+        self._changed = None

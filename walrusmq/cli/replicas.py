@@ -1,0 +1,117 @@
+"""The option ``--replicas``, and what the ``topics`` commands say about a topic's copies."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+import click
+
+from walrusmq.cli.commands import count
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin import Admin, TopicDescription
+    from walrusmq.protocol.messages.describe_topic_partitions import (
+        DescribeTopicPartitionsRequest,
+        DescribeTopicPartitionsResponseTopic,
+    )
+
+AUTO: Final = "auto"
+MAX_REPLICAS = 32767
+
+Replicas = int | Literal["auto"]
+
+
+def replicas_option(remark: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Add ``--replicas``. The command receives a number, `AUTO` or None."""
+    text = f"Copies of each partition. auto is three, or one on each node of a smaller cluster. {remark}"
+    return click.option("-r", "--replicas", "--replication-factor", callback=_parsed, metavar="N|auto", help=text)
+
+
+def _parsed(_: click.Context, __: click.Parameter, text: str | None) -> Replicas | None:
+    if text is None:
+        return None
+    if text == AUTO:
+        return AUTO
+    try:
+        number = int(text)
+    except ValueError:
+        number = 0
+    if not 1 <= number <= MAX_REPLICAS:
+        raise click.BadParameter(f"{text!r} is neither auto nor a number from 1 to {MAX_REPLICAS}")
+    return number
+
+
+@dataclass(slots=True)
+class Copies:
+    """The copies of a topic. If its partitions differ, those with the fewest count."""
+
+    count: int
+    """As far as the cluster has nodes for them."""
+    requested: int = -1
+    """0 for auto, and -1 if the broker doesn't say."""
+    lacking_segments: int = 0
+
+    @property
+    def is_auto(self) -> bool:
+        """Whether the number follows the cluster's size."""
+        return self.requested == 0
+
+    @property
+    def is_worth_telling(self) -> bool:
+        """Whether there is more to say than that a topic has one copy."""
+        return max(self.count, self.requested) > 1 or self.lacking_segments > 0
+
+    def __str__(self) -> str:
+        why = " (auto)" if self.is_auto else f" ({self.requested} as nodes join)" if self.requested > self.count else ""
+        lacking = f"too few of {count(self.lacking_segments, 'segment')}" if self.lacking_segments else "all complete"
+        return f"copies: {self.count}{why}, {lacking}"
+
+
+async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Copies]:
+    """By topic. Only WalrusMQ knows more than the number of replicas, and a gateway reports one of those."""
+    from walrusmq.client.errors import ConnectError
+    from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
+
+    found = {topic.name: Copies(min((len(each.replicas) for each in topic.partitions), default=0)) for topic in topics}
+    request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
+    try:
+        async for topic in pages(request, admin):
+            for each in topic.partitions if topic.name in found else ():
+                if each.copies < 0:
+                    return found
+                copies = found[topic.name or ""]
+                if copies.requested < 0 or len(each.replica_nodes) < copies.count:
+                    copies.count, copies.requested = len(each.replica_nodes), each.copies
+                copies.lacking_segments += each.segments_lacking_copies + (
+                    len(each.isr_nodes) < len(each.replica_nodes)
+                )
+    except ConnectError as error:
+        if error.reason != ConnectError.VERSION:
+            raise
+    return found
+
+
+def what_happens_next(changed: Mapping[str, Copies]) -> str:
+    """What to tell someone who has just changed the copies of these topics."""
+    name, copies = next(iter(changed.items()))
+    if copies.requested > copies.count or (copies.is_auto and copies.count < 3):
+        return f"The cluster has nodes for {copies.count} of the copies. It makes the others as nodes join."
+    return (
+        "The nodes now add or remove copies in the background, and clients can go on. To watch: "
+        f"`walrusmq topics describe {name}`, or `walrusmq nodes` for all topics."
+    )
+
+
+async def pages(
+    request: DescribeTopicPartitionsRequest, admin: Admin
+) -> AsyncIterator[DescribeTopicPartitionsResponseTopic]:
+    """The topics of all pages. One that is split between pages comes several times."""
+    while True:
+        response = await admin.ask(request)
+        for topic in response.topics:
+            yield topic
+        if response.next_cursor is None:
+            return
+        request.cursor = response.next_cursor

@@ -1,0 +1,51 @@
+"""Asks for a number of copies of a topic, through a field that only WalrusMQ has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from walrusmq.client.cluster import Cluster
+from walrusmq.client.errors import BrokerError, check, the_one
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+
+AUTO = 0
+MAX_COPIES = 32767
+PARTITIONS_AT_ONCE = 200
+PASSING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+"""A request that fails with one of these is sent again. A repeat has no effect."""
+
+
+def copies_of(replicas: object) -> int:
+    """The number in a request. Raises ValueError."""
+    if replicas == "auto":
+        return AUTO
+    if isinstance(replicas, int) and not isinstance(replicas, bool) and 1 <= replicas <= MAX_COPIES:
+        return replicas
+    raise ValueError(f'replicas must be "auto" or a number from 1 to {MAX_COPIES}, not {replicas!r}')
+
+
+def copies_requests(topic: str, partitions: int, copies: int) -> Iterator[AlterPartitionReassignmentsRequest]:
+    """They name no replicas, so a broker that doesn't know the field refuses them."""
+    for start in range(0, partitions, PARTITIONS_AT_ONCE):
+        indexes = range(partitions)[start : start + PARTITIONS_AT_ONCE]
+        named = [ReassignablePartition(partition_index=index, replicas=[]) for index in indexes]
+        yield AlterPartitionReassignmentsRequest(
+            topics=[ReassignableTopic(name=topic, partitions=named)], copies=copies
+        )
+
+
+async def ask_for_copies(cluster: Cluster, request: AlterPartitionReassignmentsRequest) -> None:
+    """Send one of `copies_requests`. Raises ClientError."""
+    what = f"changing the copies of {request.topics[0].name}"
+    response = await cluster.ask(request)
+    check(response.error_code, what, response.error_message)
+    for outcome in the_one(response.responses, what).partitions:
+        if outcome.error_code == ErrorCode.INVALID_REPLICA_ASSIGNMENT:
+            why = "this broker can't choose the nodes: it is Apache Kafka, or a WalrusMQ from before replication"
+            raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, why)
+        check(outcome.error_code, what, outcome.error_message)
