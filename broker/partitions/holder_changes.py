@@ -15,6 +15,7 @@ from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.replication.transfers import ANSWER_S, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut, error_for
+from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
 
 if TYPE_CHECKING:
@@ -38,11 +39,30 @@ class HolderChanges:
         self._image = parts.image
         self._proposer = parts.proposer
         self._send_request = send_request
+        self._can_transfer: dict[int, tuple[int, bool]] = {}
+        """By node, with its incarnation."""
         self.transfers = transfers
 
     def own_confirmation(self) -> Answers:
         """For a log that this node has synced and keeps."""
         return {self._me.node_id: Confirmation(node_id=self._me.node_id, incarnation=self._me.incarnation)}
+
+    async def can_transfer(self, node_id: int) -> bool:
+        """Whether a live node knows the requests of a transfer. Raises RequestTimedOut.
+
+        An earlier release would close the connection. It registers like a node that holds the feature level back, so
+        such a node is asked, with a request that both know.
+        """
+        node = self._image.nodes[node_id]
+        if node.highest_feature_level >= COPIES_LEVEL:
+            return True
+        if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
+            try:
+                response: CopySegmentResponse = await self._send_request(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
+            except TransportError as error:
+                raise RequestTimedOut(f"node {node_id} can't be reached: {error}") from error
+            self._can_transfer[node_id] = node.incarnation, not response.error_code
+        return self._can_transfer[node_id][1]
 
     async def ask(
         self, current: LocalSegment, nodes: Sequence[int], new: SealedSegment | None = None, *,

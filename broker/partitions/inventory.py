@@ -28,6 +28,7 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.copied_files import cut, first_offset_in
 from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
+from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -54,12 +55,14 @@ URGENT, USUAL = 0, 1
 class _Notes:
     """What is known about a segment whose files aren't in order yet."""
 
-    __slots__ = ("damage", "retry_s", "timer", "unneeded_since_s")
+    __slots__ = ("damage", "may_be_unknown", "retry_s", "timer", "unneeded_since_s")
 
     def __init__(self) -> None:
         self.unneeded_since_s: dict[int, float | None] = {}
         """By generation, for each log that may be here. None while it is needed."""
         self.damage: dict[int, str] = {}
+        self.may_be_unknown = False
+        """Whether it was found after a restore: then compaction may not be why the metadata lacks it."""
         self.timer: asyncio.TimerHandle | None = None
         self.retry_s = FIRST_RETRY_S
 
@@ -82,6 +85,7 @@ class Inventory:
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._notes: dict[SegmentName, _Notes] = {}
         self._state: object = None
+        self._is_first_listing = True
 
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
@@ -174,6 +178,7 @@ class Inventory:
             async for index in self._parts.slicer.each(range(len(topic.partitions))):
                 if topic.partitions[index].sealed or (topic.id, index) in names:
                     await self._list(topic.id, index)
+        self._is_first_listing = False
 
     async def _list(self, topic_id: bytes, index: int) -> None:
         """Find the segments of a partition whose files aren't just those that the image names."""
@@ -192,9 +197,12 @@ class Inventory:
                 size = sizes.pop(segment.generation, 0)
                 if sizes or size != segment.size_bytes:
                     self._add(SegmentName(topic_id, index, segment.id), sizes, URGENT)
+        is_doubted = self._is_first_listing and self._store.is_restored
         async for segment_id, sizes in self._parts.slicer.each(found.items()):
             if segment_id < open_id:
-                self._add(SegmentName(topic_id, index, segment_id), sizes)
+                name = SegmentName(topic_id, index, segment_id)
+                self._add(name, sizes)
+                self._notes[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
 
     async def _look(self, name: SegmentName) -> None:
         notes = self._notes.setdefault(name, _Notes())
@@ -289,7 +297,7 @@ class Inventory:
             elif current is not None:
                 is_known = current.segment.first_offset <= first_offset < current.segment.end_offset
             else:
-                was_compacted = config.compaction is not None and not self._store.is_restored
+                was_compacted = config.compaction is not None and not notes.may_be_unknown
                 is_known = was_compacted or first_offset < partition.log_start_offset
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)

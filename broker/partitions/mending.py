@@ -60,12 +60,12 @@ class Mending:
         return self._lost.get(name) == segment
 
     async def is_held_elsewhere(self, current: LocalSegment) -> bool:
-        """Whether another live holder has a file of the full size. Raises ReplicaNotAvailable if that is uncertain."""
+        """Whether another live holder has a file of the full size. Raises KafkaError if that is uncertain."""
         size, unreachable = current.segment.size_bytes, None
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
-            if self._image.nodes[holder].highest_feature_level < COPIES_LEVEL:  # it can't be asked
+            if self._image.feature_level < COPIES_LEVEL and not await self._changes.can_transfer(holder):
                 return not self._store.is_restored
             try:
                 if await self._copy_reads.read(holder, LogName(*current.key), LOG, size - 1, size):

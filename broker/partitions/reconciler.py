@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
@@ -21,7 +20,7 @@ from walrusmq.broker.metadata.commands import (
     SetHolders,
 )
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
-from walrusmq.broker.metadata.image import StaleMove, TopicImage
+from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.partitions.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
@@ -33,11 +32,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.local_segments import LocalSegment
     from walrusmq.segments.log_config import LogConfig
+    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.repair")
 
+SCANS_AT_ONCE = 2
+"""So that a partition which has just arrived doesn't wait for a scan of all others."""
 SMALL_AT_ONCE = 32
 LARGE_AT_ONCE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
@@ -59,7 +62,7 @@ class Reconciler:
         self._changes = changes
         self._log_config = log_config
         self._tasks = Tasks(logger)
-        self._scans: WorkQueue[Scope] = WorkQueue(self._scan, 1, logger, "looking for segments to repair")
+        self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
         self._repairs = [
             WorkQueue(self._repair, at_once, logger, "repairing a segment")
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
@@ -138,52 +141,49 @@ class Reconciler:
         self._scans.add(None)
 
     async def _scan(self, scope: Scope) -> None:
-        async for name in self._parts.slicer.each(self._suspects(scope)):
-            if name is not None:
-                self._consider(name)
-
-    def _suspects(self, scope: Scope) -> Iterator[SegmentName | None]:
-        """The segments that may need a change, with None for each step that finds none."""
-        topics, me = self._image.topics, self._parts.me.node_id
+        topics = self._image.topics
         topic_id, only = scope if isinstance(scope, tuple) else (scope, None)
-        for topic in list(topics.values()) if topic_id is None else filter(None, [topics.get(topic_id)]):
-            for index in range(len(topic.partitions)) if only is None else [only]:
-                yield None
-                partition = topic.partitions[index]
-                settled = set()  # segments that were written and are held by the same nodes get the same answer
-                for segment in list(partition.sealed) if partition.open.leader == me else ():
-                    name, alike = SegmentName(topic.id, index, segment.id), (segment.members, segment.leader)
-                    if segment.size_bytes and alike in settled:
-                        yield None
-                    elif self._needy(name) is not None:
-                        yield name
-                    else:
-                        settled.update([alike] if segment.size_bytes else [])
-                        yield None
+        scanned = list(topics.values()) if topic_id is None else list(filter(None, [topics.get(topic_id)]))
+        await self._parts.slicer.run(step for topic in scanned for step in self._scan_topic(topic, only))
+
+    def _scan_topic(self, topic: TopicImage, only: int | None) -> Steps[None]:
+        """A change of anything that a verdict depends on causes another scan."""
+        config = self._log_config(topic)
+        verdicts: dict[object, bool] = {}  # few of a topic's segments differ in what matters
+        for index in range(len(topic.partitions)) if only is None else [only]:
+            yield
+            partition = topic.partitions[index]
+            for segment in list(partition.sealed):
+                if partition.open.leader != self._parts.me.node_id:
+                    break
+                alike = partition.assigned, partition.copies, segment.members, segment.leader, not segment.size_bytes
+                if alike not in verdicts:
+                    verdicts[alike] = self._can_improve(partition, segment, config)
+                if verdicts[alike]:
+                    self._queue(SegmentName(topic.id, index, segment.id), segment)
+                yield
 
     def _consider(self, name: SegmentName) -> None:
         if (current := self._needy(name)) is not None:
-            segment = current.segment
-            self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
+            self._queue(name, current.segment)
+
+    def _queue(self, name: SegmentName, segment: SealedSegment) -> None:
+        self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
 
     def _needy(self, name: SegmentName) -> LocalSegment | None:
         """The segment, if it is this node's job to change its holders, and that is possible."""
-        image = self._image
-        current = find_sealed(image, name)
-        if current is None or image.partition(name.topic_id, name.partition).open.leader != self._parts.me.node_id:
+        current = find_sealed(self._image, name)
+        if current is None:
             return None
-        segment = current.segment
-        if segment.size_bytes and not live_holders(image, segment):
-            return None
-        wanted = self._wanted(current)
-        if set(wanted) == set(segment.members):
-            return None
-        # during an upgrade, some nodes can't take part in a transfer yet
-        are_able = all(
-            each in image.nodes and image.nodes[each].highest_feature_level >= COPIES_LEVEL
-            for each in (*wanted, *segment.members)
-        )
-        return current if are_able or image.feature_level >= COPIES_LEVEL else None
+        topic = self._image.topics[name.topic_id]
+        partition = topic.partitions[name.partition]
+        is_led = partition.open.leader == self._parts.me.node_id
+        return current if is_led and self._can_improve(partition, current.segment, self._log_config(topic)) else None
+
+    def _can_improve(self, partition: PartitionImage, segment: SealedSegment, config: LogConfig) -> bool:
+        if segment.size_bytes and not live_holders(self._image, segment):
+            return False
+        return set(wanted_holders(self._image, partition, segment, config, self._given_up)) != set(segment.members)
 
     def _wanted(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
         topic = self._image.topics[current.topic_id]
@@ -207,23 +207,26 @@ class Reconciler:
     async def _change(self, current: LocalSegment) -> None:
         """Ask the wanted nodes, and others in place of those that refuse. Then record them. Raises KafkaError."""
         image, present = self._image, current.segment.members
+        for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
+            if image.is_live(node_id) and not await self._changes.can_transfer(node_id):
+                return  # until it has been upgraded
         answers: Answers = {}
         refusing: list[int] = []
-        while True:
+        while find_sealed(image, name_of(current)) == current:
             wanted = self._wanted(current, refusing)
             unasked = [each for each in wanted if each not in answers and image.is_live(each)]
             if not unasked:
                 break
             is_last = sum(map(image.is_live, wanted)) == 1  # then the other copies go, and can't mend this one
             answers |= await self._changes.ask(current, unasked, must_verify=is_last)
-            if find_sealed(image, name_of(current)) != current:
-                raise StaleMove("the segment has changed")
             refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]
             errors = [answers[each] for each in refusing if each not in present]
             if any(isinstance(error, CorruptMessage) for error in errors):  # so that the holders notice it
                 await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
             if any(isinstance(error, CorruptMessage | ReplicaNotAvailable) for error in errors):
                 raise ReplicaNotAvailable(refusals(answers))  # another node would do no better
+        else:
+            raise StaleMove("the segment has changed")
         if any(each in refusing for each in wanted):  # a holder may lack its file, so no other is dropped
             wanted += [each for each in present if each not in wanted and each in image.nodes]
         if set(wanted) == set(present) or (

@@ -204,6 +204,8 @@ class Transfers:
 
     async def take_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
         """Store a part that a node of an earlier release sends. Its indexes aren't needed. Raises KafkaError."""
+        if not any(request.topic_id):
+            return CopySegmentResponse()
         name = SegmentName(request.topic_id, request.partition, request.segment_id)
         current = await self._caught_up(name, request.applied_index)
         segment, end = current.segment, request.position + len(request.data)

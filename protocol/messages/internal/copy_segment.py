@@ -13,6 +13,8 @@ class CopySegmentRequest:
     ``is_complete`` ends the copy, and the files get their final names. The receiver first catches up with
     ``applied_index``, the sender's place in the metadata log. If the records have no timestamps, the log keeps its
     time, ``written_ms``.
+
+    A request without a topic asks whether the node can pull segments itself. Earlier releases refuse it.
     """
 
     topic_id: bytes = field(Uuid, "0+")

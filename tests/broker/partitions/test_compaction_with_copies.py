@@ -64,6 +64,19 @@ async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_th
             assert await consume(one, 3) == KEPT
 
 
+async def test_a_node_that_was_refilled_sets_nothing_aside_when_compaction_empties_a_segment(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one, _, three = nodes
+        await write(nodes)
+        await three.stop()
+        shutil.rmtree(tmp_path / "3" / "topics")
+        async with again(three, **BY_HAND) as three:
+            await until(lambda: three.metrics.repaired_segments >= 3 and holders(one) == [{1, 2, 3}] * 3)
+            await one.partitions.cleaner.compact_all()
+            await until(lambda: has_just_the_chain(three))
+            assert three.store.names_set_aside() == []
+
+
 async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, monkeypatch):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one = nodes[0]

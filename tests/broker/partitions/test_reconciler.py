@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from contextlib import AsyncExitStack
 
-import pytest
 from support.broker_process import free_address
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, produce, running_node
@@ -26,10 +25,10 @@ from support.sealed_copies import (
 )
 from support.waiting import until
 
-from walrusmq.broker.metadata import feature_levels
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.holder_changes import HolderChanges
-from walrusmq.protocol.errors import CorruptMessage
+from walrusmq.broker.replication.transfers import Transfers
+from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
 
@@ -162,27 +161,20 @@ async def test_a_single_node_runs_none_of_it(tmp_path):
         assert node.partitions._sealed is None
 
 
-@pytest.fixture
-def _held_back(monkeypatch):
-    monkeypatch.setattr(feature_levels, "FEATURE_LEVEL", 2)
-
-
-@pytest.mark.usefixtures("_held_back")
 async def test_before_the_upgrade_is_complete_a_spread_partition_is_gathered_and_compacted(tmp_path):
-    async with three_nodes(tmp_path, log_cleaner_backoff_ms=20, **SETTINGS) as nodes:
+    async with three_nodes(tmp_path, feature_level_max=1, log_cleaner_backoff_ms=20, **SETTINGS) as nodes:
         one, two, _ = nodes
         await create(nodes, leader=2, cleanup_policy="compact")
         async with await Wire.to(two) as wire:
             await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"old"), Record(1, 5, b"k", b"new")])), 9)
         await roll(nodes, "t", 1)
         await until(lambda: one.metrics.compactions and not logs_of(two))
-        assert (one.image.feature_level, sealed(one)[0].generation, holders(one)) == (2, 1, [{1}])
+        assert (one.image.feature_level, sealed(one)[0].generation, holders(one)) == (1, 1, [{1}])
         assert await consume(one, 1) == [b"new"]
 
 
-@pytest.mark.usefixtures("_held_back")
 async def test_a_segment_that_an_earlier_release_sends_is_taken_only_if_it_is_whole(tmp_path):
-    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+    async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
         one, two, _ = nodes
         await create(nodes)
         await write_segment(nodes)
@@ -198,3 +190,18 @@ async def test_a_segment_that_an_earlier_release_sends_is_taken_only_if_it_is_wh
         assert await send(file="index", data=b"not needed") == 0
         assert await send(is_complete=True) == 0
         assert content(log_of(two)) == data
+
+
+async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_path, monkeypatch):
+    async def refuse(*_):
+        raise UnknownTopicId("there is no such topic")
+
+    monkeypatch.setattr(Transfers, "take_pushed", refuse)
+    async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
+        copies = nodes[0].partitions.sealed
+        await create(nodes, leader=2, cleanup_policy="compact")
+        async with await Wire.to(nodes[1]) as wire:
+            await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
+        await roll(nodes, "t", 1)
+        await until(lambda: copies.changes._can_transfer and not any(copies.reconciler._repairs))
+        assert (holders(nodes[0]), copies.transfers.kept_segments()) == ([{2}], [])
