@@ -13,7 +13,12 @@ from simulation.events import US_PER_S
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import incremental_alter_configs as alter
-from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from walrusmq.protocol.messages.create_topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 
 if TYPE_CHECKING:
@@ -55,12 +60,13 @@ class Operator:
 
     async def _create_topics(self, client: Client) -> None:
         plan = self._world.plan
+        assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=list(plan.assigned))
         for name in plan.topics:
-            partitions, configs = TOPICS[name]
-            configs = {**configs, "walrus.segment.entries": str(plan.segment_entries)}
+            configs = {**TOPICS[name][1], "walrus.segment.entries": str(plan.segment_entries)}
             topic = CreatableTopic(
                 name=name,
-                num_partitions=partitions,
+                num_partitions=-1 if plan.assigned else plan.partitions(name),
+                assignments=[assignment] if plan.assigned else [],
                 replication_factor=-1,
                 configs=[CreatableTopicConfig(name=key, value=value) for key, value in configs.items()],
             )

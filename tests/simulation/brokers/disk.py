@@ -220,7 +220,7 @@ class DiskFiles:
         """Only what was written before the call is sure to be synced."""
         self._call()
         file, disk = self._file(fd), self._disk
-        content, dirty = bytes(file.cached), set(file.dirty)
+        content = bytes(file.cached)
         self._wait_for_sync()
         if disk.fails_sync is not None and disk.fails_sync(file.path):
             disk.fails_sync = None
@@ -233,9 +233,7 @@ class DiskFiles:
             later = {sector for sector in file.dirty if sector >= len(content) // SECTOR_BYTES}
             file.sync(content)
             file.dirty = later
-        if dirty:
-            start, end = max(0, min(dirty) - 1) * SECTOR_BYTES, (max(dirty) + 1) * SECTOR_BYTES
-            self._world.checks.synced(self._machine, file.path, file.stable[start:end])
+        self._world.checks.synced(self._machine, file.path, file.stable)
         self._change()
 
     def ftruncate(self, fd: int, size: int, /) -> None:

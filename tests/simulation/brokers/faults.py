@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from simulation.brokers.checks import log_path
 from simulation.brokers.disk import DATA, TOPICS
@@ -12,10 +13,14 @@ from simulation.brokers.machine import Machine
 from simulation.brokers.tcp import Way
 from simulation.events import US_PER_MS
 
+from walrusmq.broker.node import Node
+from walrusmq.protocol.errors import KafkaError
+
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
 DURATIONS_MS = (5, 100, 400, 1_000, 2_500, 4_500)
+MAX_DELIVERED = 8
 ROT = b"<rot>"
 
 
@@ -31,6 +36,9 @@ class Faults:
         self._rotted: set[tuple[int, str]] = set()
         self._has_lost_disk = False
         self._kinds: dict[Callable[[Machine, int], object], int] = {}
+        self.holding: list[Machine] = []
+        self.held: list[Any] = []
+        """The proposals of the ``holding`` machines, which haven't reached the controller."""
         self.ends_us = 0
         """When the last fault ends."""
 
@@ -38,6 +46,10 @@ class Faults:
         """Whether a firewall may have made the node look crashed, while its lease still runs."""
         until_us = self._rejected_until_us.get(machine.number)
         return until_us is not None and self._events.now_us < until_us + 2 * self._world.plan.lease_ms * US_PER_MS
+
+    def misjudge(self, machine: Machine, duration_us: int) -> None:
+        until_us = max(self._rejected_until_us.get(machine.number, 0), self._events.now_us + duration_us)
+        self._rejected_until_us[machine.number] = until_us
 
     def has_rotted(self, machine: Machine, path: str) -> bool:
         return (machine.number, path) in self._rotted
@@ -50,7 +62,8 @@ class Faults:
         weights = {
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
-            self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.remove: 1,
+            self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.remove: 1, self.deafen: 3,
+            self.delay_proposals: 3,
         }  # fmt: skip
         if self._world.plan.copies > 1:
             weights |= {self.wipe: 3, self.rot: 1, self.replace: 1, self.lose_for_good: 1}
@@ -144,11 +157,46 @@ class Faults:
         ways = [(each.host, machine.host) for each in self._world.machines if each is not machine]
         if self._chance.random() < 0.7:
             ways += [way[::-1] for way in ways]
-        until_us = max(self._rejected_until_us.get(machine.number, 0), self._events.now_us + duration_us)
-        self._rejected_until_us[machine.number] = until_us
+        self.misjudge(machine, duration_us)
         self._apply("rejected", self._network.rejected, ways, duration_us)
         for way in ways:
             self._network.reset(way)
+
+    # The metadata log
+
+    def deafen(self, machine: Machine, duration_us: int) -> None:
+        machine.note(f"hears nothing of the metadata log for {duration_us} µs")
+        machine.deaf_until_us = self._events.now_us + duration_us
+        self._until(duration_us, lambda: None)
+
+    def delay_proposals(self, machine: Machine, duration_us: int) -> None:
+        """A node's proposals about segments time out, and reach the controller later, in any order."""
+        self.holding.append(machine)
+        self._until(duration_us, partial(self.holding.remove, machine))
+        self._until(duration_us + self._chance.choice([0, 300_000]), self._deliver_held)
+
+    def holds(self, machine: Machine, command: object) -> bool:
+        """Whether this proposal is delayed."""
+        if machine in self.holding:
+            machine.note(f"proposes in vain: {command}")
+            self.held.append(command)
+        return machine in self.holding
+
+    def _deliver_held(self) -> None:
+        held, self.held = self.held, []
+        for command in self._chance.sample(held, min(len(held), MAX_DELIVERED)):
+            self.deliver(command)
+
+    def deliver(self, command: object) -> None:
+        """A command reaches the controller, if there is one."""
+
+        async def propose(node: Node) -> None:
+            with suppress(KafkaError):
+                await node.proposer.propose(command)
+
+        for machine in self._world.in_service:
+            if machine.is_serving and machine.node.proposer.controller_id == machine.node_id:
+                machine.process.create_task(propose(machine.node))
 
     # Disks
 
@@ -178,12 +226,14 @@ class Faults:
         """The node comes back without its records."""
         if not self._may_lose_disk():
             return False
-        self._destroy(machine, folder)
+        self.destroy(machine, folder)
         self._until(duration_us, machine.start)
         return True
 
-    def _destroy(self, machine: Machine, folder: str) -> None:
-        self._chance.choice([machine.kill, machine.lose_power])()
+    def destroy(self, machine: Machine, folder: str = TOPICS) -> None:
+        """Stop the machine's node, if it runs, and remove a folder."""
+        if machine.node is not None:
+            self._chance.choice([machine.kill, machine.lose_power])()
         machine.note(f"loses {folder}")
         self._world.checks.destroyed(machine, [path for path, _ in machine.disk.files(TOPICS)], is_wiped=True)
         machine.disk.wipe(folder)
@@ -196,7 +246,7 @@ class Faults:
         """The operator adds another machine, and removes the dead node."""
         if not self._world.operator.is_quorum_whole or not self._may_lose_disk():
             return False
-        self._destroy(machine, DATA)
+        self.destroy(machine, DATA)
         machine.is_retired = True
         self._until(duration_us, partial(self._world.operator.replace, machine))
         return True

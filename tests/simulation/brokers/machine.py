@@ -42,6 +42,8 @@ class Machine:
         """The node that runs, or is starting."""
         self.node_id = -1
         """The id that its node last had."""
+        self.deaf_until_us = 0
+        """Until then it gets no messages of the metadata log, so its image falls behind."""
         self.is_leaving = False
         """Whether the operator has asked for its removal."""
         self.is_retired = False
@@ -64,6 +66,10 @@ class Machine:
     @property
     def is_serving(self) -> bool:
         return self.node is not None and self.node.lifecycle.is_serving
+
+    @property
+    def is_deaf(self) -> bool:
+        return self._events.now_us < self.deaf_until_us
 
     def note(self, what: str) -> None:
         self.world.trace.note(self.name, what)

@@ -24,6 +24,8 @@ class Plan:
     copies: int = 3
     fsync: str = "batch"
     topics: tuple[str, ...] = (ROTATING,)
+    assigned: tuple[int, ...] = ()
+    """The nodes of each topic's only partition, if they aren't the cluster's choice."""
     segment_entries: int = 1_000
     lease_ms: int = 3_000
     rejoin_ms: int = 1_000
@@ -37,6 +39,11 @@ class Plan:
     fault_gap_us: int = US_PER_S
     """The mean time between two faults."""
     turmoil_us: int = 0
+    patience_us: int = 40 * US_PER_S
+    """The limit for each step of the calm."""
+
+    def partitions(self, topic: str) -> int:
+        return 1 if self.assigned else TOPICS[topic][0]
 
     @property
     def min_insync(self) -> int:

@@ -27,7 +27,18 @@ from simulation.brokers import tcp, threads
 from simulation.brokers.process import Running
 from simulation.events import US_PER_S
 
+from walrusmq.broker.cluster import admission, heartbeats
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.partitions import scrubber
+from walrusmq.broker.server import request_memory
+from walrusmq.consensus import metadata_log, reserve
+from walrusmq.consensus.raft.config import RaftConfig
+from walrusmq.consensus.transport.limits import TransportTimes
+from walrusmq.metrics import loop_lag
+from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime import clock
+from walrusmq.segments import commit, journal
+from walrusmq.segments.log import journal_files
 
 PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics")
 NOT_SIMULATED = ("walrusmq.broker.overview.pages", "walrusmq.metrics.exporter", "walrusmq.runtime.loop_thread")
@@ -133,20 +144,12 @@ def replace_system() -> None:
                 value.__hash__ = _numbered
     concurrent.futures.ThreadPoolExecutor = threads.Executor  # some functions import it when they need it
     _economise()
+    _open_to_faults()
     gc.freeze()
 
 
 def _economise() -> None:
     """Slow down the timers that only poll, and shrink what only takes room."""
-    from walrusmq.broker.cluster import admission, heartbeats
-    from walrusmq.broker.partitions import scrubber
-    from walrusmq.broker.server import request_memory
-    from walrusmq.consensus import metadata_log, reserve
-    from walrusmq.consensus.raft.config import RaftConfig
-    from walrusmq.consensus.transport.limits import TransportTimes
-    from walrusmq.metrics import loop_lag
-    from walrusmq.segments import commit, journal
-    from walrusmq.segments.log import journal_files
 
     heartbeats.HEARTBEAT_S = 0.3
     RaftConfig.__init__.__kwdefaults__["heartbeat_s"] = 0.2
@@ -157,3 +160,20 @@ def _economise() -> None:
     journal_files.GROWTH_BYTES, journal.FLUSH_BYTES, journal.MAX_FILE_BYTES, commit.FLUSH_S = 1024, 3072, 4096, 2.0
     request_memory.RECEIVE_BUFFER_BYTES = 1 << 16
     TransportTimes.__init__.__kwdefaults__["check_ms"] = 200
+
+
+def _open_to_faults() -> None:
+    """Let single messages of the metadata log be lost or late. A cut link would stop all others too."""
+    received, propose = metadata_log.MetadataLog.received, Proposer.propose_batched
+
+    def receive_unless_deaf(log: metadata_log.MetadataLog, message: Any) -> None:
+        if not Running.process.machine.is_deaf:
+            received(log, message)
+
+    async def propose_unless_held(proposer: Proposer, command: Any) -> Any:
+        machine = Running.process.machine
+        if machine.world.faults.holds(machine, command):
+            raise RequestTimedOut("the controller hasn't answered in time")
+        return await propose(proposer, command)
+
+    metadata_log.MetadataLog.received, Proposer.propose_batched = receive_unless_deaf, propose_unless_held

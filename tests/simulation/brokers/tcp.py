@@ -47,6 +47,7 @@ class Network:
         self.rejected: list[Way] = []
         """A firewall refuses connections that are made this way."""
         self.slow: list[Way] = []
+        self.retransmit_us = RETRANSMIT_US
         self.listening: dict[Address, Socket] = {}
         self.numbers = count(FIRST_PORT)
 
@@ -315,7 +316,7 @@ class Connection(asyncio.Transport):
             return
         if self._is_blocked():
             self._is_stalled = True
-            self._retransmit(RETRANSMIT_US)
+            self._retransmit(self._world.network.retransmit_us)
         else:
             self.peer.receive(self._in_flight.popleft())
 

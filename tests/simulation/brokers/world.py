@@ -22,7 +22,7 @@ from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
 from simulation.brokers.faults import Faults
 from simulation.brokers.machine import INTERNAL_PORT, Machine
-from simulation.brokers.plan import TOPICS, Plan, draw_plan
+from simulation.brokers.plan import Plan, draw_plan
 from simulation.brokers.process import Process, Running
 from simulation.brokers.records import Where
 from simulation.brokers.tcp import Network
@@ -38,8 +38,6 @@ WRITABLE = "once the faults end, every partition takes records"
 COPIED = "once the faults end, every segment gets all its copies"
 READABLE = "once the faults end, every record can be read"
 
-CALM_US = 40 * US_PER_S
-"""The limit for each step of the calm."""
 STEP_US = 100 * US_PER_MS
 CLIENTS_HOST = 250
 
@@ -85,12 +83,10 @@ class BrokerWorld:
         self.operator = Operator(self)
         self.machines: list[Machine] = []
         self.clients = Machine(self, CLIENTS_HOST, "clients")
-        self.partitions = [(name, index) for name in self.plan.topics for index in range(TOPICS[name][0])]
+        self.partitions = [(name, index) for name in self.plan.topics for index in range(self.plan.partitions(name))]
         self.is_ending = False
         """Whether no more faults begin."""
         self.is_calm = False
-        self.on_command: Callable[[Any], None] = lambda command: None
-        """Called when the first node has applied a command, before that node acts on it."""
         self._processes = [self.clients.process]
         self._hosts = {self.clients.host: self.clients}
         self._writers: list[Producer | Committer] = []
@@ -132,6 +128,7 @@ class BrokerWorld:
             "log.cleaner.backoff.ms": 1_000,
             "log.segment.delete.delay.ms": 500,
             "offsets.topic.num.partitions": 1,
+            "auto.leader.rebalance.enable": not plan.assigned,
         }
         if plan.copies == 1:
             given |= {"default.replication.factor": 1, "offsets.topic.replication.factor": 1}
@@ -142,7 +139,6 @@ class BrokerWorld:
     def command_applied(self, index: int, command: Any) -> None:
         self.statistics.committed += 1
         self.trace.note("image", f"{index}: {command}")
-        self.on_command(command)
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run a client's work."""
@@ -180,10 +176,10 @@ class BrokerWorld:
 
     def run_until(self, lacking: Callable[[], object], check: str, step_us: int = STEP_US) -> None:
         """Run until ``lacking`` names nothing any more."""
-        until_us = self.events.now_us + CALM_US
+        until_us = self.events.now_us + self.plan.patience_us
         while what := lacking():
             if self.events.now_us > until_us:
-                raise Violation(check, f"after {CALM_US // US_PER_S} s: {what}")
+                raise Violation(check, f"after {self.plan.patience_us // US_PER_S} s: {what}")
             self.run_for(step_us)
 
     def _found_cluster(self) -> None:

@@ -1,0 +1,312 @@
+"""Mistakes that are planted in the broker's own code, each with the scenario and the check that must catch it."""
+
+from __future__ import annotations
+
+import inspect
+import textwrap
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pkgutil import resolve_name
+from typing import NamedTuple
+
+from simulation.brokers import checks, scenarios
+from simulation.brokers.scenarios import Scene, Script
+from simulation.brokers.world import WRITABLE
+from simulation.violations import Violation
+
+
+class Edit(NamedTuple):
+    """Replaces a piece of a function's source."""
+
+    function: str
+    old: str
+    new: str
+
+
+class Mistake(NamedTuple):
+    name: str
+    script: Script
+    check: str
+    edits: tuple[Edit, ...]
+
+
+@contextmanager
+def _edited(name: str, edits: list[Edit]) -> Iterator[None]:
+    function = resolve_name(f"walrusmq.{name}")
+    function = getattr(function, "fget", function)
+    source, code = inspect.getsource(function), function.__code__
+    for edit in edits:
+        assert source.count(edit.old) == 1, f"{name} has changed: plant the mistake in place of {edit.old!r} anew"
+        source = source.replace(edit.old, edit.new)
+    compiled = compile(textwrap.dedent(source), f"<{name} with a mistake>", "exec")
+    function.__code__ = next(each for each in compiled.co_consts if getattr(each, "co_name", "") == code.co_name)
+    try:
+        yield
+    finally:
+        function.__code__ = code
+
+
+def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], None] | None = None) -> tuple[str, str]:
+    """Run a scenario with these edits. Returns the check that fails and its text, or empty strings."""
+    with ExitStack() as stack:
+        for name in {edit.function for edit in edits}:
+            stack.enter_context(_edited(name, [edit for edit in edits if edit.function == name]))
+        try:
+            Scene(script, show=show).run()
+        except Violation as violation:
+            return violation.check, str(violation)
+    return "", ""
+
+
+ANSWERS = "broker.replication.answers:Answers"
+FAILOVER = "broker.partitions.failover:Failover"
+FOLLOWERS = "broker.replication.followers:Followers"
+IMAGE = "broker.metadata.image_state:ImageState"
+
+IGNORES_RESTARTS = Edit(
+    "broker.metadata.command_checks:check_confirmed", "not image.is_current(each.node_id, each.incarnation)", "False"
+)
+ANY_MEMBER_CLOSES = Edit(
+    "broker.replication.closing:closers",
+    "(members.witnesses, members.intact, members.registered)",
+    "[members.registered]",
+)
+
+OPEN_SEGMENTS = (
+    Mistake(
+        "a member answers before it applies the fence",
+        scenarios.a_witness_lags_behind_the_fence,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(f"{ANSWERS}.answer_all", "image.applied_index >= request.applied_index", "True"),
+            Edit(f"{ANSWERS}.stopped_copy", "self._image.is_fenced(partition)", "True"),
+            Edit(
+                f"{ANSWERS}.stopped_copy", "follower.stop()", "follower.is_stopped = self._image.is_fenced(partition)"
+            ),
+            ANY_MEMBER_CLOSES,
+        ),
+    ),
+    Mistake(
+        "a restart forgets the fence",
+        scenarios.the_followers_restart_before_the_seal_arrives,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(
+                f"{FOLLOWERS}._follows",
+                "return is_member and",
+                "return me not in self._image.current_members(partition) or",
+            ),
+            Edit(f"{FAILOVER}._look", "me in partition.open.members", "me in image.current_members(partition)"),
+            IGNORES_RESTARTS,
+        ),
+    ),
+    Mistake(
+        "a fenced member acknowledges filled bytes",
+        scenarios.two_closers_choose_different_ends,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(
+                f"{FOLLOWERS}._take",
+                "if follower is None:",
+                "known = self._store.followed.get((chunk.topic_id, chunk.partition))\n"
+                "            if known and known.log.position >= chunk.position + len(chunk.batches):\n"
+                "                continue\n"
+                "            if follower is None:",
+            ),
+        ),
+    ),
+    Mistake(
+        "a wiped member is a witness",
+        scenarios.only_a_wiped_member_is_up,
+        checks.KEEPS_OFFSET,
+        (Edit("broker.metadata.appliers:_losses", "kind <= loss", "kind <= loss < Loss.ANY"),),
+    ),
+    Mistake(
+        "a member that lost unsynced bytes is a witness",
+        scenarios.only_a_member_that_lost_power_is_up,
+        checks.KEEPS_OFFSET,
+        (Edit(f"{IMAGE}.witnesses", "Loss.UNSYNCED", "Loss.ANY"),),
+    ),
+    Mistake(
+        "a restarted leader goes on",
+        scenarios.the_leader_reboots_before_it_is_missed,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(
+                f"{IMAGE}.is_fenced",
+                "is_current(partition.open.leader, partition.member_incarnations[0])",
+                "is_live(partition.open.leader)",
+            ),
+        ),
+    ),
+    Mistake(
+        "the high watermark ignores a lost follower",
+        scenarios.only_a_follower_that_was_lost_is_up,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(
+                "broker.replication.stream:SharedSegment.lose",
+                "self.lost.add(node_id)",
+                "self.lost.add(node_id); del self._acknowledged[node_id]; "
+                "self.copied = min(self._acknowledged.values(), default=self.copied); "
+                "self.partition.raise_high_watermark()",
+            ),
+        ),
+    ),
+    Mistake(
+        "a seal has too few holders",
+        scenarios.the_leader_and_a_follower_die,
+        checks.ENOUGH_COPIES,
+        (Edit("broker.partitions.seals:Seals.record", "min(needed, len(old.members))", "1"),),
+    ),
+    Mistake(
+        "holders don't sync",
+        scenarios.the_leader_and_a_follower_die,
+        checks.HOLDERS,
+        (Edit(f"{ANSWERS}.answer", "await follower.finish(question.size_bytes)", "pass"),),
+    ),
+    Mistake(
+        "a seal ignores a holder's restart",
+        scenarios.a_holder_is_wiped_before_the_seal_arrives,
+        checks.HOLDERS,
+        (IGNORES_RESTARTS,),
+    ),
+    Mistake(
+        "nothing is closed without a witness",
+        scenarios.all_members_lose_power,
+        WRITABLE,
+        (
+            Edit(
+                "broker.replication.closing:safe_end",
+                "all(node_id in sizes for node_id in members.registered)",
+                "False",
+            ),
+        ),
+    ),
+    Mistake(
+        "answers outlive another member's restart",
+        scenarios.the_last_copy_moves_between_two_answers,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(f"{FAILOVER}._describe", "sizes: dict[int, int] = {}", "sizes = vars(self).setdefault('sizes', {})"),
+            Edit(
+                f"{FAILOVER}._describe",
+                "sizes[node_id] = answer.size_bytes",
+                "sizes.setdefault(node_id, answer.size_bytes)",
+            ),
+        ),
+    ),
+)
+
+SEALED_SEGMENTS = (
+    Mistake(
+        "compaction keeps the old holders",
+        scenarios.a_segment_is_compacted,
+        checks.HOLDERS,
+        (
+            Edit(
+                "broker.partitions.holder_changes:HolderChanges.ask",
+                "size_bytes=segment.size_bytes",
+                "size_bytes=0 if new else segment.size_bytes",
+            ),
+        ),
+    ),
+    Mistake(
+        "a proposal isn't tied to the version",
+        scenarios.a_repair_arrives_after_another_change,
+        checks.HOLDERS,
+        (
+            Edit(
+                "broker.metadata.segment_appliers:_set_holders",
+                "partition.sealed[place].version != command.version",
+                "False",
+            ),
+        ),
+    ),
+    Mistake(
+        "a proposal outlives a restart", scenarios.a_repair_arrives_after_a_restart, checks.HOLDERS, (IGNORES_RESTARTS,)
+    ),
+    Mistake(
+        "a new copy isn't kept for its proposal",
+        scenarios.a_repair_arrives_after_an_inventory,
+        checks.HOLDERS,
+        (Edit("broker.replication.transfers:Transfers.kept_generations", "each.current == current.segment", "False"),),
+    ),
+    Mistake(
+        "a node removes files before it has caught up",
+        scenarios.a_new_holder_restarts_with_an_old_image,
+        checks.HOLDERS,
+        (
+            Edit(
+                "broker.node:Node._start",
+                "await self.cluster.register(",
+                "self.partitions.sealed.inventory.catch_up(); await self.cluster.register(",
+            ),
+        ),
+    ),
+)
+
+ONE_COPY = (
+    Mistake(
+        "records counted before writes stop",
+        scenarios.segments_travel,
+        checks.KEEPS_OFFSET,
+        (
+            Edit(
+                "broker.partitions.rollovers:Rollovers._roll",
+                "sealed = await seal(partition)",
+                "sealed = await seal(partition); partition.is_open = True; self._appends.resume(partition)",
+            ),
+        ),
+    ),
+    Mistake(
+        "lease that never expires",
+        scenarios.the_leader_is_cut_off,
+        checks.LEASE,
+        (Edit("segments.lease:Lease.is_valid", "self.now_s() < self.valid_until_s", "True"),),
+    ),
+    Mistake(
+        "old leader not fenced",
+        scenarios.segments_travel,
+        checks.ONE_LEADER,
+        (
+            Edit(
+                "broker.partitions.led_partitions:LedPartitions._rolled_over",
+                "self._hand_over(partition, leader, index)",
+                "partition.is_open = True; self.appends.resume(partition)",
+            ),
+        ),
+    ),
+    Mistake(
+        "hand-over out of order",
+        scenarios.segments_travel,
+        checks.READ_ONCE,
+        (Edit("broker.partitions.hand_overs:Successor.__init__", "deque(waiting)", "deque(reversed(waiting))"),),
+    ),
+    Mistake(
+        "epoch not incremented",
+        scenarios.segments_travel,
+        checks.EPOCHS,
+        (
+            Edit(
+                "broker.metadata.image_parts:PartitionImage._next_epoch",
+                "max(old.leader_epoch + 1, old.id, epoch_floor)",
+                "old.leader_epoch",
+            ),
+        ),
+    ),
+    Mistake(
+        "producer state left behind",
+        scenarios.a_producer_retries_after_a_rollover,
+        checks.READ_ONCE,
+        (
+            Edit(
+                "broker.partitions.rollovers:Rollovers._next_leader",
+                "partition.producers.snapshot(partition.shared.clock.now_ms())",
+                "[]",
+            ),
+        ),
+    ),
+)
+
+MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY

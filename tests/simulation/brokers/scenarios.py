@@ -1,0 +1,358 @@
+"""Scripts for the rare orders of events in which a guard of the replication matters.
+
+Each has five nodes. Nodes 3 to 5 have the only partition, and node 3 leads it. Nodes 1 and 2 make a majority with any
+one of them. The usual checks judge the run, and the usual calm follows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from dataclasses import replace
+from typing import Any
+
+from simulation.brokers.clients import IdempotentProducer, Producer
+from simulation.brokers.disk import TOPICS
+from simulation.brokers.machine import Machine
+from simulation.brokers.plan import COMPACTED, ROTATING, Plan
+from simulation.brokers.world import BrokerWorld
+from simulation.events import US_PER_MS, US_PER_S
+
+from walrusmq.broker.metadata.commands import EndSession, RolloverSegment, SetFeatureLevel, SetHolders
+
+SCRIPT = "the scenario goes as planned"
+PLAN = Plan(nodes=5, assigned=(3, 4, 5), rejoin_ms=100, repair_delay_ms=100, think_s=0.05, patience_us=8 * US_PER_S)
+LONG_US = 60 * US_PER_S
+"""For faults that last until the script ends."""
+
+Script = Callable[["Scene"], None]
+PLANS: dict[Script, Plan] = {}
+
+
+def scenario(**plan: Any) -> Callable[[Script], Script]:
+    def register(script: Script) -> Script:
+        PLANS[script] = replace(PLAN, **plan)
+        return script
+
+    return register
+
+
+class Scene(BrokerWorld):
+    """A world whose turmoil is a script."""
+
+    def __init__(self, script: Script, seed: int = 0, show: Callable[[str], None] | None = None) -> None:
+        super().__init__(seed, plan=PLANS[script], show=show)
+        self._script = script
+        self.where = self.partitions[0]
+        self._producer = Producer(self, "producer", self.where)
+
+    def turmoil(self) -> None:
+        self.network.retransmit_us = 20 * US_PER_MS
+        self.leader, *self.followers = self.machines[2:]
+        self.run_until(lambda: len(self.machines[0].node.log.core.configuration.voters) < self.plan.nodes, SCRIPT)
+        self.wait(100)
+        self._script(self)
+        self.faults.holding.clear()
+        self.network.cut.clear()
+        self.network.rejected.clear()
+        for machine in self.machines:
+            machine.deaf_until_us = 0
+            machine.start()
+
+    def wait(self, duration_ms: int) -> None:
+        self.run_for(duration_ms * US_PER_MS)
+
+    def until(self, condition: Callable[[], object]) -> None:
+        self.run_until(lambda: not condition(), SCRIPT, US_PER_MS)
+
+    def produce(self, count: int = 1) -> None:
+        """Send records, and go on whether or not they are acknowledged."""
+        self.spawn(self._producer.produce(count))
+        self.wait(100)
+
+    def sealed_segment(self) -> None:
+        self.produce(2 * self.plan.segment_entries)
+        self.until(lambda: self.checks.partition(self.where).sealed)
+        self.wait(100)
+
+    def cut(self, source: Machine, target: Machine) -> None:
+        self.network.cut.append((source.host, target.host))
+
+    def restart(self, machine: Machine) -> None:
+        machine.kill()
+        machine.start()
+        self.until(lambda: machine.is_serving)
+
+    def wipe(self, machine: Machine) -> None:
+        machine.kill()
+        self.faults.destroy(machine)
+        self.restart(machine)
+
+    def cut_power(self, machine: Machine, *, keeps: bool = False) -> None:
+        """The machine keeps all of its unsynced records, or none."""
+        machine.disk.persist(lambda _: True)
+        for path, file in machine.disk.files(TOPICS):
+            if keeps:
+                file.sync(file.cached)
+                self.checks.synced(machine, path, file.stable)
+            file.cached = bytearray(file.stable)
+        machine.lose_power()
+
+    def hold_proposals(self) -> None:
+        self.faults.holding += self.machines
+
+    def held(self, kind: type, **fields: object) -> Any:
+        """The first delayed proposal that has these fields, if there is one."""
+        of_kind = (each for each in self.faults.held if isinstance(each, kind))
+        return next((each for each in of_kind if all(getattr(each, name) == fields[name] for name in fields)), None)
+
+    def deliver(self, command: object) -> None:
+        if command is not None:
+            self.faults.deliver(command)
+            self.wait(50)
+
+    def depose_leader(self) -> None:
+        """The leader is declared dead, and runs on without learning of it."""
+        node = self.leader.node
+        self.leader.deaf_until_us = LONG_US
+        renew, node.cluster.registration.renew = node.cluster.registration.renew, lambda: self.leader.is_deaf or renew()
+        self.faults.misjudge(self.leader, LONG_US)
+        self.deliver(EndSession(node_id=node.node_id, incarnation=node.me.incarnation))
+
+    def closers(self) -> list[Machine]:
+        """The followers, in the order in which they try to close the segment while both are witnesses."""
+        turn = int.from_bytes(self.checks.image.topics_by_name[self.where[0]].id[:4]) % 2
+        return self.followers[turn:] + self.followers[:turn]
+
+
+# Open segments
+
+
+@scenario()
+def a_witness_lags_behind_the_fence(scene: Scene) -> None:
+    """A wiped member asks it for its end. The last record reaches it afterwards, from the deposed leader."""
+    wiped, witness = scene.closers()
+    scene.cut(scene.leader, witness)
+    scene.produce()
+    scene.leader.deaf_until_us = witness.deaf_until_us = LONG_US
+    scene.hold_proposals()
+    scene.wipe(wiped)
+    scene.depose_leader()
+    scene.wait(400)
+    scene.network.cut.clear()
+    scene.wait(700)
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario()
+def the_followers_restart_before_the_seal_arrives(scene: Scene) -> None:
+    """And the deposed leader sends them another record."""
+    scene.hold_proposals()
+    scene.depose_leader()
+    scene.until(lambda: scene.held(RolloverSegment))
+    for follower in scene.followers:
+        follower.kill()
+    for follower in scene.followers:
+        scene.restart(follower)
+    scene.wait(300)
+    scene.produce()
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario()
+def two_closers_choose_different_ends(scene: Scene) -> None:
+    """A short copy is filled after its seal was proposed. Then the deposed leader's record reaches it, and the seal."""
+    first, second = scene.closers()
+    scene.cut(scene.leader, first)
+    scene.cut(second, first)
+    scene.produce()
+    scene.hold_proposals()
+    scene.depose_leader()
+    scene.wait(200)
+    scene.network.cut.remove((second.host, first.host))
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=0))
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=1))
+    scene.network.cut.clear()
+    scene.wait(1_400)
+    scene.deliver(scene.held(RolloverSegment, end_offset=0))
+
+
+@scenario()
+def only_a_wiped_member_is_up(scene: Scene) -> None:
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        machine.kill()
+    scene.wipe(scene.followers[0])
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
+@scenario(fsync="interval")
+def only_a_member_that_lost_power_is_up(scene: Scene) -> None:
+    scene.produce()
+    scene.leader.kill()
+    scene.followers[1].kill()
+    scene.cut_power(scene.followers[0])
+    scene.restart(scene.followers[0])
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
+@scenario(fsync="interval")
+def the_leader_reboots_before_it_is_missed(scene: Scene) -> None:
+    scene.produce()
+    scene.cut_power(scene.leader)
+    scene.restart(scene.leader)
+    scene.produce()
+
+
+@scenario()
+def only_a_follower_that_was_lost_is_up(scene: Scene) -> None:
+    """It has lost nothing, so it is a witness. But it lacks the last record."""
+    scene.produce()
+    scene.hold_proposals()
+    scene.followers[0].kill()
+    scene.produce()
+    scene.wait(300)
+    scene.leader.kill()
+    scene.followers[1].kill()
+    scene.faults.holding.clear()
+    scene.restart(scene.followers[0])
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+
+
+@scenario(fsync="interval")
+def the_leader_and_a_follower_die(scene: Scene) -> None:
+    scene.produce()
+    scene.leader.kill()
+    scene.followers[0].kill()
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+
+
+@scenario()
+def a_holder_is_wiped_before_the_seal_arrives(scene: Scene) -> None:
+    scene.produce()
+    scene.hold_proposals()
+    scene.leader.kill()
+    scene.until(lambda: scene.held(RolloverSegment))
+    scene.followers[0].process.freeze(US_PER_S)
+    scene.wipe(scene.followers[1])
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario(fsync="interval")
+def all_members_lose_power(scene: Scene) -> None:
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        scene.cut_power(machine, keeps=machine is scene.leader)
+
+
+@scenario(fsync="interval")
+def the_last_copy_moves_between_two_answers(scene: Scene) -> None:
+    """No member is a witness. The only one with the record copies it to one that has answered, and is then wiped."""
+    closer, filled, last = scene.leader, *scene.followers
+    scene.produce()
+    scene.hold_proposals()
+    for machine in (closer, filled, last):
+        scene.cut_power(machine, keeps=machine is last)
+    scene.network.rejected += [(closer.host, last.host), (filled.host, closer.host)]
+    for machine in (closer, filled, last):
+        scene.restart(machine)
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=1))
+    scene.wait(2_200)
+    last.kill()
+    scene.network.rejected.remove((closer.host, last.host))
+    scene.wipe(last)
+    scene.wait(2_500)
+    scene.deliver(scene.held(RolloverSegment, end_offset=0))
+
+
+# Sealed segments
+
+
+@scenario(topics=(COMPACTED,), segment_entries=4)
+def a_segment_is_compacted(scene: Scene) -> None:
+    scene.sealed_segment()
+    scene.until(lambda: scene.checks.partition(scene.where).sealed[0].generation)
+
+
+def _repair_in_vain(scene: Scene) -> tuple[SetHolders, Machine]:
+    """A holder is down, and another node copies its segment. The holder is back before the command arrives."""
+    scene.sealed_segment()
+    scene.hold_proposals()
+    absent = scene.machine_of(
+        next(each for each in (3, 4, 5) if each != scene.checks.partition(scene.where).open.leader)
+    )
+    absent.kill()
+    scene.until(lambda: scene.held(SetHolders))
+    command = scene.held(SetHolders)
+    scene.restart(absent)
+    return command, scene.machine_of(min(command.holders))
+
+
+@scenario(segment_entries=1)
+def a_repair_arrives_after_another_change(scene: Scene) -> None:
+    command, _ = _repair_in_vain(scene)
+    other = copy(command)
+    other.holders, other.confirmed_by = [3, 4, 5], []
+    scene.deliver(other)
+    scene.wait(1_500)
+    scene.deliver(command)
+
+
+@scenario(segment_entries=1)
+def a_repair_arrives_after_a_restart(scene: Scene) -> None:
+    command, copier = _repair_in_vain(scene)
+    scene.restart(copier)
+    scene.wait(1_500)
+    scene.deliver(command)
+
+
+@scenario(segment_entries=1)
+def a_repair_arrives_after_an_inventory(scene: Scene) -> None:
+    command, copier = _repair_in_vain(scene)
+    copier.process.call_soon(copier.node.partitions.catch_up)
+    scene.wait(1_500)
+    scene.deliver(command)
+
+
+@scenario(segment_entries=1, snapshot_entries=1)
+def a_new_holder_restarts_with_an_old_image(scene: Scene) -> None:
+    command, copier = _repair_in_vain(scene)
+    for _ in range(3):  # so that its snapshot shows all holders as live
+        scene.deliver(SetFeatureLevel(level=scene.checks.image.feature_level))
+    copier.deaf_until_us = LONG_US
+    scene.deliver(command)
+    copier.kill()
+    copier.start()
+    scene.wait(2_500)
+
+
+# A single copy
+
+SINGLE = {"nodes": 3, "copies": 1, "assigned": (3,), "topics": (ROTATING,)}
+
+
+@scenario(**SINGLE, segment_entries=2)
+def segments_travel(scene: Scene) -> None:
+    for _ in range(6):
+        scene.produce(12)
+
+
+@scenario(**SINGLE, lease_ms=1_000)
+def the_leader_is_cut_off(scene: Scene) -> None:
+    scene.produce()
+    for other in scene.machines[:2]:
+        scene.cut(scene.leader, other)
+    scene.until(lambda: not scene.checks.image.is_live(3))
+    scene.produce()
+
+
+@scenario(**SINGLE, segment_entries=1)
+def a_producer_retries_after_a_rollover(scene: Scene) -> None:
+    producer = IdempotentProducer(scene, "idempotent", scene.where)
+    first = scene.spawn(producer.produce(1))
+    scene.until(first.done)
+    scene.cut(scene.leader, scene.clients)
+    second = scene.spawn(producer.produce(1))
+    scene.until(second.done)
