@@ -297,6 +297,11 @@ class Acknowledgements:
     def __len__(self) -> int:
         return len(self._waiting or ())
 
+    @property
+    def first_end(self) -> int | None:
+        """The end offset that the oldest callback waits for."""
+        return self._waiting[0][0] if self._waiting else None
+
     def add(self, end_offset: int, callback: Acknowledged) -> None:
         """Call `callback` once the log is synced up to `end_offset`, after those added before."""
         if self._waiting is None:

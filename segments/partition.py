@@ -549,7 +549,10 @@ class Partition(PartitionLog):
             log.synced_offset,
             log.end_offset,
         )
-        self.producers.refuse_lost(log.synced_offset, self.unacknowledged(), self.shared.clock.now_ms())
+        # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
+        unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_end
+        if unanswered is not None:
+            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.shared.clock.now_ms())
         log.rewind()
         self.unreadable = None  # its offsets may be reused for other records
         self.stop()

@@ -219,6 +219,21 @@ async def test_with_fsync_interval_a_failed_sync_rolls_back_visible_records(tmp_
     await store.stop()
 
 
+async def test_a_producer_is_not_expected_to_resend_an_acknowledged_batch_that_a_failed_sync_lost(
+    tmp_path: Path,
+) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk, fsync_interval_ms=1)
+    image = Image()
+    partition = a_partition(store, image, config=LogConfig(durability=Durability.INTERVAL))
+    disk.fail("fdatasync", errno.EIO)
+    assert append(partition, "lost", producer=Producer(7, 0, 0)).acknowledged
+    await until(lambda: not partition.is_open)
+    await roll(partition, image, leader_epoch=1)
+    assert append(partition, "next", producer=Producer(7, 0, 1)).base_offset == 0
+    await store.stop()
+
+
 async def test_a_sync_that_fails_during_a_seal_seals_the_last_synced_end(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
