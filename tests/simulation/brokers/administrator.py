@@ -110,6 +110,28 @@ class Operator:
             is_gone = node_id not in world.checks.image.nodes
             if is_gone and response.error_code in (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED):
                 break
+            if "--lose-records" in (response.error_message or "") and len(world.checks.losers) > 1:
+                self._give_up(client.chance.choice(world.in_service), node_id)
             await asyncio.sleep(RETRY_S)
         machine.is_retired = True
         world.events.after(0, machine.kill)
+
+    def watch_replacement(self, node_id: int) -> None:
+        """A node that is replaced at its address leaves by itself, unless that could lose records."""
+        self.jobs.append(self._world.spawn(self._watch_replacement(self._client(), node_id)))
+
+    async def _watch_replacement(self, client: Client, node_id: int) -> None:
+        world = self._world
+        while node_id in world.checks.image.nodes:
+            await asyncio.sleep(4 * RETRY_S)
+            if world.is_ending and len(world.checks.losers) > 1:
+                self._give_up(client.chance.choice(world.in_service), node_id)
+
+    def _give_up(self, asked: Machine, node_id: int) -> None:
+        """Remove a dead node with ``--lose-records``. That may be necessary only if several disks have lost data."""
+
+        async def remove() -> None:
+            asked.note(f"gives up node {node_id}: {await asked.node.cluster.remove_node(node_id, loses_records=True)}")
+
+        if asked.is_serving:
+            asked.process.create_task(remove())

@@ -68,6 +68,8 @@ class Checks:
         """That of the node which has applied the most commands."""
         self.damaged: dict[int, set[str]] = {}
         """The logs that a fault has destroyed, by machine. It may still be named as their holder."""
+        self.losers: set[Machine] = set()
+        """The machines that may have lost something that they had acknowledged."""
         self._world = world
         self._index = 0
         self._chains: dict[Where, tuple[dict[int, SealedSegment], OpenSegment]] = {}
@@ -229,6 +231,7 @@ class Checks:
 
     def sync_failed(self, machine: Machine, path: str) -> None:
         machine.note(f"fails to sync {path}")
+        self.losers.add(machine)
         if not path.startswith(METADATA) and self._world.plan.fsync != "batch":
             self._unsyncable.add((machine.number, path))
             self.records.lose(machine, [each for each in self.records.all if machine.number in each.at_risk])
@@ -239,6 +242,7 @@ class Checks:
             for record in self.records.found_in(file.stable):
                 record.synced.add(machine.number)
         if self._world.plan.fsync != "batch":
+            self.losers.add(machine)
             logs = (file.cached for path, file in machine.disk.files(TOPICS) if path.endswith(".log"))
             kept = {record.number for content in logs for record in self.records.found_in(content)}
             gone = [each for each in self.records.all if machine.number in each.at_risk or each.number not in kept]
@@ -246,6 +250,7 @@ class Checks:
 
     def destroyed(self, machine: Machine, paths: list[str], *, is_wiped: bool) -> None:
         """A fault is about to destroy these files."""
+        self.losers.add(machine)
         self.damaged.setdefault(machine.number, set()).update(paths)
         if is_wiped:
             self._unregistered.add(machine.number)
@@ -278,6 +283,14 @@ class Checks:
 
     def watch(self, machine: Machine, node: Node) -> None:
         node.image.subscribe(partial(self._applied, machine, node))
+        load = node.image.load_in_steps
+
+        def load_snapshot(snapshot: bytes) -> Any:
+            machine.note("loads a snapshot")
+            self._world.statistics.snapshots_installed += machine.is_serving
+            return load(snapshot)
+
+        node.image.load_in_steps = load_snapshot
 
     def _applied(self, machine: Machine, node: Node, index: int, command: Any, _: object) -> None:
         if machine.node is not node:

@@ -240,7 +240,10 @@ class Faults:
 
     def replace(self, machine: Machine, duration_us: int) -> bool:
         """The machine comes back with an empty disk, at its old address."""
-        return self._world.operator.is_quorum_whole and self.wipe(machine, duration_us, DATA)
+        if not self._world.operator.is_quorum_whole or not self.wipe(machine, duration_us, DATA):
+            return False
+        self._world.operator.watch_replacement(machine.node_id)
+        return True
 
     def lose_for_good(self, machine: Machine, duration_us: int) -> bool:
         """The operator adds another machine, and removes the dead node."""

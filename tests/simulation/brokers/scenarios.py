@@ -319,11 +319,13 @@ def a_repair_arrives_after_an_inventory(scene: Scene) -> None:
 @scenario(segment_entries=1, snapshot_entries=1)
 def a_new_holder_restarts_with_an_old_image(scene: Scene) -> None:
     command, copier = _repair_in_vain(scene)
-    for _ in range(3):  # so that its snapshot shows all holders as live
+    returned = scene.checks.image.applied_index
+    while copier.node.log.core.snapshot.last_index < returned:  # its next start must find all holders live
         scene.deliver(SetFeatureLevel(level=scene.checks.image.feature_level))
     copier.deaf_until_us = LONG_US
     scene.deliver(command)
     copier.kill()
+    scene.wait(50)
     copier.start()
     scene.wait(2_500)
 

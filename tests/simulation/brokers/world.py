@@ -149,7 +149,9 @@ class BrokerWorld:
         """Run the seed, and return what happened."""
         system.replace_system()
         random.seed(self.seed)
-        MetadataLog.__init__.__kwdefaults__["snapshot_every_entries"] = self.plan.snapshot_entries
+        MetadataLog.__init__.__kwdefaults__.update(
+            snapshot_every_entries=self.plan.snapshot_entries, log_file_bytes=4096
+        )
         logger = logging.getLogger("walrusmq")
         logger.handlers, logger.propagate = [_Log()], False
         logger.setLevel(logging.INFO)
@@ -275,3 +277,10 @@ def _close(task: asyncio.Task[Any]) -> None:
     while task.get_coro().cr_frame is not None:
         with contextlib.suppress(BaseException):
             task.get_coro().close()
+
+
+def digest(seed: int) -> str:
+    """The hash of a seed's trace."""
+    world = BrokerWorld(seed)
+    world.run()
+    return world.trace.digest()

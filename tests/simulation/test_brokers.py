@@ -1,0 +1,76 @@
+"""Whole nodes keep their promises through turmoil and calm, and each planted mistake is caught by its check."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from concurrent.futures import Executor, ProcessPoolExecutor
+from multiprocessing import get_context
+from pathlib import Path
+from unittest.mock import patch
+from warnings import simplefilter
+
+import pytest
+from simulation.brokers.mistakes import MISTAKES, Mistake, play
+from simulation.brokers.scenarios import PLANS, Script
+from simulation.brokers.world import BrokerWorld, digest
+from simulation.seeds import HASH_SEED, run_seeds
+
+SEEDS = 6
+
+pytestmark = pytest.mark.slow
+
+
+def a_process() -> Executor:
+    """A simulation replaces the operating system under the broker, so it can't run in the tests' own process."""
+    process = ProcessPoolExecutor(1, get_context("spawn"), simplefilter, ("ignore", RuntimeWarning))
+    with patch.dict(os.environ, HASH_SEED):
+        process.submit(int).result()
+    return process
+
+
+@pytest.fixture(scope="module")
+def process() -> Iterator[Executor]:
+    with a_process() as started:
+        yield started
+
+
+@pytest.mark.timeout(600)
+def test_promised_records_survive_the_turmoil_and_all_copies_come_back(process: Executor) -> None:
+    outcome = process.submit(run_seeds, range(SEEDS), BrokerWorld).result()
+    assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
+    figures = outcome.statistics
+    assert figures.faults.total() > 5 * SEEDS
+    assert figures.moves > 3 * SEEDS
+    assert figures.acknowledged > 50 * SEEDS
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(0)
+def test_a_thousand_seeds_pass(process: Executor) -> None:
+    outcome = process.submit(run_seeds, range(1_000), BrokerWorld).result()
+    assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
+
+
+def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(process: Executor) -> None:
+    other = process.submit(digest, 1).result()
+    with a_process() as new:
+        assert new.submit(digest, 2).result() == process.submit(digest, 2).result() != other
+
+
+@pytest.mark.parametrize("script", PLANS, ids=lambda script: script.__name__)
+def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: Script) -> None:
+    check, text = process.submit(play, script).result()
+    assert not check, text
+
+
+@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
+def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mistake: Mistake) -> None:
+    check, text = process.submit(play, mistake.script, mistake.edits).result()
+    assert check == mistake.check, text
+
+
+def test_the_page_names_every_mistake_and_its_check() -> None:
+    page = (Path(__file__).parents[2] / "docs" / "simulation.md").read_text()
+    for mistake in MISTAKES:
+        assert f"| {mistake.name} | {mistake.check} |" in page
