@@ -11,11 +11,11 @@ import pytest
 from walrusmq import _NO_WINDOWS
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator, Sequence
+    from collections.abc import Generator, Iterator, Mapping, Sequence
     from importlib.machinery import ModuleSpec
     from types import ModuleType
 
-    from walrusmq.testing import Broker
+    from walrusmq.testing import Broker, Cluster
 
 
 class AsWritten:
@@ -45,17 +45,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Declare the mark, for ``--strict-markers``."""
     config.addinivalue_line(
-        "markers", "walrus(**settings): arguments for the walrus fixture's broker, as for walrusmq.testing.Broker"
+        "markers", "walrus(**settings): arguments for the fixtures walrus and walrus_cluster, as for Broker and Cluster"
     )
 
 
 @pytest.fixture
 def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
     """A Kafka-compatible broker, new for this test: ``walrus.bootstrap_servers``, ``walrus.records("topic")``."""
-    if sys.platform == "win32":
-        pytest.fail(_NO_WINDOWS, pytrace=False)
-    mark = request.node.get_closest_marker("walrus")
-    settings = mark.kwargs if mark is not None else {}
+    settings = _settings(request)
+    if "walrus_cluster" not in request.fixturenames and "nodes" in settings:
+        pytest.fail("the fixture walrus is a single broker: for nodes=, use walrus_cluster", pytrace=False)
+    settings = {name: value for name, value in settings.items() if name not in ("nodes", "ports")}
     existing = request.config.getoption("--walrus-bootstrap")
     if existing is None:
         from walrusmq.testing import Broker
@@ -71,13 +71,34 @@ def walrus(request: pytest.FixtureRequest) -> Iterator[Broker]:
         yield cast("Broker", other)
 
 
+@pytest.fixture
+def walrus_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """Three Kafka-compatible brokers, new for this test: ``walrus_cluster.leader("topic").kill()``."""
+    settings = _settings(request)
+    if (existing := request.config.getoption("--walrus-bootstrap")) is not None:
+        pytest.skip(f"needs a cluster of its own, not the one at {existing}")
+    from walrusmq.testing import Cluster
+
+    with Cluster(**settings) as cluster:
+        yield cluster
+
+
+def _settings(request: pytest.FixtureRequest) -> Mapping[str, Any]:
+    """The arguments of the test's mark. Fails where no broker can run."""
+    if sys.platform == "win32":
+        pytest.fail(_NO_WINDOWS, pytrace=False)
+    mark = request.node.get_closest_marker("walrus")
+    return {} if mark is None else dict(mark.kwargs)
+
+
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Show the broker's topics and groups when a test fails."""
     report = (yield).get_result()
-    broker = getattr(item, "funcargs", {}).get("walrus")
-    if broker is not None and report.when == "call" and report.failed:
-        try:
-            report.sections.append(("walrus", broker.summary()))
-        except Exception as error:
-            report.sections.append(("walrus", f"can't inspect {broker!r}: {error}"))
+    for fixture in ("walrus", "walrus_cluster"):
+        broker = getattr(item, "funcargs", {}).get(fixture)
+        if broker is not None and report.when == "call" and report.failed:
+            try:
+                report.sections.append((fixture, broker.summary()))
+            except Exception as error:
+                report.sections.append((fixture, f"can't inspect {broker!r}: {error}"))

@@ -148,8 +148,8 @@ def test_records_are_readable_across_a_rollover(walrus: Broker) -> None:
     walrus.roll_over("orders")
     produce(walrus, "orders", (None, "2"))
     assert values(walrus, "orders") == [b"1", b"2"]
-    assert walrus._node is not None
-    assert [(facts.first_offset, facts.end_offset) for facts in sealed_of(walrus._node, "orders")] == [(0, 1)]
+    assert walrus._host.node is not None
+    assert [(facts.first_offset, facts.end_offset) for facts in sealed_of(walrus._host.node, "orders")] == [(0, 1)]
 
 
 def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:

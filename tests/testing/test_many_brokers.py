@@ -115,7 +115,7 @@ def check(client: Callable[[str, str], None], costs: list[float]) -> None:
     broker = Broker()
     broker.start()
     started_s = time.process_time()
-    folder = broker._folder
+    folder = broker._host.folder
     assert folder is not None
     try:
         client(broker.bootstrap_servers, "orders")

@@ -185,7 +185,7 @@ def test_no_call_waits_for_ever_for_a_stuck_broker(call: str, monkeypatch: pytes
         may_go_on.wait(PROCESS_PATIENCE_S)
 
     with Broker() as broker:
-        thread = broker._thread
+        thread = broker._host.thread
         thread.submit(stick())
         with monkeypatch.context() as patch:
             patch.setattr(broker_thread, "RESPONSE_TIMEOUT_S", 0.01)

@@ -83,7 +83,15 @@ def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
         "def test_it_is_killed(walrus):\n"
         "    walrus.kill()\n"
         "    assert walrus.records('orders')\n"
+        "def test_a_node_is_killed(walrus_cluster):\n"
+        "    walrus_cluster.brokers[1].kill()\n"
+        "    assert walrus_cluster.records('orders')\n"
+        "import pytest\n"
+        "@pytest.mark.walrus(nodes=3)\n"
+        "def test_with_the_wrong_fixture(walrus): ...\n"
     )
     said = report(tmp_path)
     assert "topics and records: order (1); groups: none" in said
     assert ">: this broker was killed" in said
+    assert "topics and records: none; groups: none; brokers[1] is down" in said
+    assert "for nodes=, use walrus_cluster" in said

@@ -83,7 +83,9 @@ class DevNode:
     def settings(self) -> dict[str, str]:
         """The settings that make this node, by dotted name."""
         addresses = {name.replace("_", "."): address for name, address in self.addresses.items()}
-        return {"data.dir": str(self.folder / "data"), "node.id": str(self.node_id), **addresses}
+        # programs create topics with as many copies as in production, however few nodes there are here
+        fewer = {} if "WALRUS_ALLOW_FEWER_REPLICAS" in os.environ else {"allow.fewer.replicas": "true"}
+        return {"data.dir": str(self.folder / "data"), "node.id": str(self.node_id), **addresses, **fewer}
 
     @property
     def command(self) -> str:

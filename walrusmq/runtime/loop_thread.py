@@ -21,6 +21,8 @@ class RealTimeLoop(asyncio.SelectorEventLoop):
 class LoopThread(ABC):
     """The thread and its loop. A subclass starts it, and says how callers wait for it and when it stops."""
 
+    _loop_type: type[RealTimeLoop] = RealTimeLoop
+
     def __init__(self, name: str) -> None:
         self.loop: asyncio.AbstractEventLoop
         self.ident: int | None = None
@@ -41,7 +43,7 @@ class LoopThread(ABC):
         self._has_ended.set_running_or_notify_cancel()
         try:
             self._selector = selectors.DefaultSelector()
-            self.loop = RealTimeLoop(self._selector)
+            self.loop = self._loop_type(self._selector)
             self.loop.call_soon(self._has_loop.set_result, self.loop)
             self._serve()
         except BaseException as error:

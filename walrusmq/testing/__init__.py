@@ -1,6 +1,12 @@
 """A broker for your tests: a real one, in a thread of the test's own process.
 
-``Broker`` runs it, ``walrusmq.pytest_plugin`` has the fixture ``walrus``, and ``docs/testing.md`` shows both.
+``walrusmq.pytest_plugin`` has the fixtures ``walrus`` and ``walrus_cluster``, and ``docs/testing.md`` shows them.
+
+- ``broker`` and ``cluster`` share their ``controls``. Like the existing broker in ``wire``, they have ``contents``.
+- A ``host`` runs one node, with its ``broker_thread``, ``disk`` and ``clock``. The ``network`` links the hosts.
+  ``logs`` keeps their noise out of reports.
+- Inside a node: ``faults``, ``refusals``, ``records``, ``topics``, ``groups``, ``maintenance``, ``copies``.
+- ``container`` runs a node in Docker instead.
 """
 
 from typing import TYPE_CHECKING, Any

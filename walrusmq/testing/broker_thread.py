@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import sys
 import threading
 import weakref
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Set
 from concurrent.futures import Future, wait
 from typing import Any, TypeVar
 
-from walrusmq.runtime.loop_thread import LoopThread
+from walrusmq.runtime.loop_thread import LoopThread, RealTimeLoop
 
 __tracebackhide__ = True
 
@@ -31,8 +32,36 @@ class Forked(RuntimeError):
         )
 
 
+class CuttableLoop(RealTimeLoop):
+    """An event loop that can be kept from connecting to some addresses."""
+
+    def __init__(self, selector: Any) -> None:
+        super().__init__(selector)
+        self.unreachable: Set[str] = frozenset()
+        self._dialed: weakref.WeakKeyDictionary[asyncio.Transport, str] = weakref.WeakKeyDictionary()
+
+    async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:
+        """Connect, or fail as if there were no route. A refusal would mean that the other process is gone."""
+        address = f"{host}:{port}"
+        if address in self.unreachable:
+            raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
+        transport, protocol = await super().create_connection(protocol_factory, host, port, **options)
+        self._dialed[transport] = address
+        self.drop_unreachable()
+        return transport, protocol
+
+    def drop_unreachable(self) -> None:
+        """Close the connections to the addresses that can't be reached any more."""
+        for transport, address in list(self._dialed.items()):
+            if address in self.unreachable and not transport.is_closing():
+                transport.abort()
+
+
 class BrokerThread(LoopThread):
     """Runs coroutines for other threads until it is stopped. Each wait for it ends after `RESPONSE_TIMEOUT_S`."""
+
+    _loop_type = CuttableLoop
+    loop: CuttableLoop
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -86,6 +115,7 @@ class BrokerThread(LoopThread):
             while not self._may_go_on.wait(RESPONSE_TIMEOUT_S):  # gevent refuses an endless wait for another thread
                 pass
 
+        self.run(asyncio.sleep(0))  # a thread that is stuck must not be left paused
         self._may_go_on.clear()
         self.loop.call_soon_threadsafe(hold)
         self.result(stands_still)
@@ -95,6 +125,17 @@ class BrokerThread(LoopThread):
         if self.is_forked:
             raise Forked
         self._may_go_on.set()
+
+    def cut_off(self, addresses: Set[str]) -> None:
+        """Keep the thread from reaching these addresses, and no others. A paused one notices when it resumes."""
+
+        async def drop() -> None:
+            self.loop.drop_unreachable()
+
+        self.loop.unreachable = addresses
+        dropped = self.submit(drop())
+        if not self.is_paused:
+            self.result(dropped)
 
     def stop(self) -> None:
         """Cancel the remaining tasks, and wait until the thread has ended. Does nothing in a forked process."""

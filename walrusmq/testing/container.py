@@ -18,7 +18,7 @@ class WalrusMQContainer(DockerContainer):
     """A broker in a container. A drop-in replacement for testcontainers' ``KafkaContainer``.
 
     Clients on this machine connect to `get_bootstrap_server`. Clients in containers of the same network connect to port
-    9092 of one of its aliases. Both can do so at the same time.
+    9092 of one of its aliases. Both can do so at the same time. Topics may ask for more copies than there are nodes.
     """
 
     def __init__(self, image: str = "walrusmq", **kwargs: Any) -> None:
@@ -27,6 +27,7 @@ class WalrusMQContainer(DockerContainer):
         # Clients are told this port, so it must be known before the start, and stay the same after a restart.
         self._host_port = _free_port()
         self.with_bind_ports(PORT, self._host_port)
+        self.env.setdefault("WALRUS_ALLOW_FEWER_REPLICAS", "true")
 
     def with_kraft(self) -> Self:
         """Do nothing. Code for ``KafkaContainer`` may call this."""

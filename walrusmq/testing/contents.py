@@ -76,7 +76,9 @@ class Contents(ABC):
         """The address to give to clients: ``127.0.0.1:41234``."""
 
     @abstractmethod
-    def create_topic(self, name: str, *, partitions: int | None = None, **configs: object) -> None:
+    def create_topic(
+        self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
+    ) -> None:
         """Create a topic, which can be used at once.
 
         ``configs`` are Kafka's, with underscores for dots: ``cleanup_policy="compact"``. Raises an error that says what
@@ -100,6 +102,10 @@ class Contents(ABC):
     def _run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine in this object's thread, and return its result."""
 
+    def _servers_for(self, topic: str) -> str:
+        """The addresses through which `send` reaches a topic."""
+        return self.bootstrap_servers
+
     def send(
         self,
         topic: str,
@@ -116,12 +122,13 @@ class Contents(ABC):
 
         >>> broker.send("orders", b"42", key="customer-7")
         """
+        servers = self._servers_for(topic)
 
         async def send() -> RecordMetadata:
             from walrusmq.client import Producer
 
             at_ms = real_now_ms() if timestamp_ms is None else timestamp_ms
-            async with Producer(self.bootstrap_servers, client_id=OWN_CLIENT_ID, compression_type=None) as producer:
+            async with Producer(servers, client_id=OWN_CLIENT_ID, compression_type=None) as producer:
                 return await producer.send(
                     topic, value, key=key, headers=headers, partition=partition, timestamp_ms=at_ms
                 )

@@ -7,6 +7,8 @@ import os
 
 from walrusmq.runtime.files import Buffer, OsFiles
 
+KILLED = "this broker was killed"
+
 
 class TemporaryDisk(OsFiles):
     """Real files that are never synced, because they needn't survive a power loss.
@@ -53,4 +55,4 @@ class TemporaryDisk(OsFiles):
 
     def _check(self) -> None:
         if self.is_cut_off:
-            raise OSError(errno.EIO, "this broker was killed")
+            raise OSError(errno.EIO, KILLED)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import difflib
+import itertools
 from collections.abc import Callable
 from typing import Any, Literal, get_args
 
@@ -26,8 +27,8 @@ Request = Literal[
 ]  # fmt: skip
 """The request types that a fault can affect, under Kafka's names."""
 Handler = Callable[[Any, Any], Any]
-Effect = Callable[[Handler, Any, "Context"], Any]
-"""Replaces a handler. It takes the handler, the request and its context, and returns a handler's result."""
+Effect = Callable[[Handler, Any, "Context", "FaultPlan"], Any]
+"""Replaces a handler. It takes the handler, the request, its context and the plan, and returns a handler's result."""
 
 
 class Fault:
@@ -44,6 +45,7 @@ class Fault:
         """How often it has happened."""
         self.effect = effect
         self._is_cancelled = False
+        self._turns = itertools.count()
 
     def __enter__(self) -> Fault:
         return self
@@ -68,9 +70,16 @@ class Fault:
         """Cancel the fault."""
         self._is_cancelled = True
 
+    def _take(self) -> bool:
+        """Use the fault if it is due. The nodes of a cluster may try that at once, and ``next`` is atomic."""
+        if not self.is_due or (self.times is not None and next(self._turns) >= self.times):
+            return False
+        self.used += 1
+        return True
+
 
 class FaultPlan:
-    """The faults of one broker. Used in its thread."""
+    """The faults of one broker. They happen in its thread."""
 
     def __init__(self) -> None:
         self.faults: list[Fault] = []
@@ -84,35 +93,6 @@ class FaultPlan:
         route.remember = None  # the fast path for repeated requests would bypass the plan
         return route
 
-    def refusal(self, request: Request, error: str, times: int | None) -> Fault:
-        """A fault that responds with an error. Raises ValueError for an unknown error name."""
-        api = api_named(request)
-        if error not in ErrorCode.__members__ or error == "NONE":
-            near = difflib.get_close_matches(str(error).upper(), ErrorCode.__members__, n=1)
-            raise ValueError(f"Kafka has no error {error!r}" + (f": did you mean {near[0]}?" if near else ""))
-        code = ErrorCode[error]
-
-        def effect(handle: Handler, request: Any, context: Context) -> Any:
-            return refuse(handle, request, context, api, code)
-
-        return Fault(f"fail({request!r}, error={error!r})", api.key, times, effect)
-
-    def delay(self, request: Request, seconds: float, times: int | None) -> Fault:
-        """A fault that delays responses."""
-
-        def effect(handle: Handler, request: Any, context: Context) -> Any:
-            return self._after(handle(request, context), seconds)
-
-        return Fault(f"delay({request!r}, {seconds:g})", api_named(request).key, times, effect)
-
-    def lost_connection(self, request: Request, after: str, times: int | None) -> Fault:
-        """A fault that closes the connection instead of responding."""
-        effects = {"request": cut_off, "append": cut_off_after}
-        if after not in effects:
-            raise ValueError(f"a connection can be dropped after the request or the append, not after {after!r}")
-        text = f"drop_connection({request!r}, after={after!r})"
-        return Fault(text, api_named(request).key, times, effects[after])
-
     def end_delays(self) -> None:
         """Release all delayed responses."""
         self._is_over.set()
@@ -121,14 +101,14 @@ class FaultPlan:
     def _unless_planned(self, api_key: int, handle: Handler) -> Handler:
         def handle_or_fail(request: Any, context: Context) -> Any:
             for fault in self.faults:
-                if fault.api_key == api_key and fault.is_due and context.client_id != OWN_CLIENT_ID:
-                    fault.used += 1
-                    return fault.effect(handle, request, context)
+                if fault.api_key == api_key and context.client_id != OWN_CLIENT_ID and fault._take():
+                    return fault.effect(handle, request, context, self)
             return handle(request, context)
 
         return handle_or_fail
 
-    async def _after(self, outcome: Any, seconds: float) -> Any:
+    async def delayed(self, outcome: Any, seconds: float) -> Any:
+        """A handler's response, after that time or `end_delays`."""
         ends_s = asyncio.get_running_loop().time() + seconds
         is_over = self._is_over
         response = await outcome if asyncio.iscoroutine(outcome) else outcome
@@ -138,6 +118,38 @@ class FaultPlan:
         return response
 
 
+def refusal(request: Request, error: str, times: int | None) -> Fault:
+    """A fault that responds with an error. Raises ValueError for an unknown error name."""
+    api = api_named(request)
+    if error not in ErrorCode.__members__ or error == "NONE":
+        near = difflib.get_close_matches(str(error).upper(), ErrorCode.__members__, n=1)
+        raise ValueError(f"Kafka has no error {error!r}" + (f": did you mean {near[0]}?" if near else ""))
+    code = ErrorCode[error]
+
+    def effect(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
+        return refuse(handle, request, context, api, code)
+
+    return Fault(f"fail({request!r}, error={error!r})", api.key, times, effect)
+
+
+def delay(request: Request, seconds: float, times: int | None) -> Fault:
+    """A fault that delays responses."""
+
+    def effect(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
+        return plan.delayed(handle(request, context), seconds)
+
+    return Fault(f"delay({request!r}, {seconds:g})", api_named(request).key, times, effect)
+
+
+def lost_connection(request: Request, after: str, times: int | None) -> Fault:
+    """A fault that closes the connection instead of responding."""
+    effects = {"request": cut_off, "append": cut_off_after}
+    if after not in effects:
+        raise ValueError(f"a connection can be dropped after the request or the append, not after {after!r}")
+    text = f"drop_connection({request!r}, after={after!r})"
+    return Fault(text, api_named(request).key, times, effects[after])
+
+
 def api_named(request: str) -> Api:
     """The API of these requests. Raises ValueError for one that faults can't hit."""
     if request not in get_args(Request):
@@ -145,12 +157,12 @@ def api_named(request: str) -> Api:
     return next(api for api in API_BY_KEY.values() if api.name == request)
 
 
-def cut_off(handle: Handler, request: Any, context: Context) -> Any:
+def cut_off(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
     """The connection closes, and the request is never served."""
     return CLOSE_CONNECTION
 
 
-def cut_off_after(handle: Handler, request: Any, context: Context) -> Any:
+def cut_off_after(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
     """The request is served, and the connection closes without a response."""
     return _closing(handle(request, context))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.groups.offsets import partition_for
 from walrusmq.client.committed import decode_assignment
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.testing.contents import Group, Member, no_group
@@ -12,17 +12,18 @@ from walrusmq.testing.contents import Group, Member, no_group
 if TYPE_CHECKING:
     from walrusmq.broker.groups.group import Group as CoordinatedGroup
     from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.node import Node
+    from walrusmq.segments.partition import Partition
 
 __tracebackhide__ = True
 
 
-async def groups_of(node: Services) -> dict[str, Group]:
-    """Every group by its name."""
-    coordinator = node.groups()
-    found = {}
-    for group in coordinator.groups():
-        committed = coordinator.committed.of(group.group_id)
-        found[group.group_id] = Group(
+async def groups_in(node: Node, partition: Partition) -> list[Group]:
+    """The groups in a partition of the offsets topic."""
+    found = []
+    for group in _stored_in(node, partition):
+        committed = node.coordinator.committed.of(group.group_id)
+        described = Group(
             name=group.group_id,
             state=group.state.value,
             members=tuple(
@@ -35,6 +36,7 @@ async def groups_of(node: Services) -> dict[str, Group]:
                 for index, each in partitions.items()
             },
         )
+        found.append(described)
     return found
 
 
@@ -54,18 +56,21 @@ async def rebalance(node: Services, name: str) -> None:
     node.groups().act(group)
 
 
-async def delete_groups(node: Services) -> None:
-    """Delete all groups. Members that are still there join again, and find nothing committed."""
-    coordinator = node.groups()
-    for group in coordinator.groups():
+async def delete_groups(node: Node, partition: Partition) -> None:
+    """Delete the groups in a partition. Members that are still there join again, and find nothing committed."""
+    coordinator = node.coordinator
+    for group in _stored_in(node, partition):
         group.leave([(member_id, None) for member_id in group.members], coordinator.now_ms())
         coordinator.act(group)
         await coordinator.delete(group.group_id)
 
 
+def _stored_in(node: Node, partition: Partition) -> list[CoordinatedGroup]:
+    count = len(node.image.topics[partition.topic_id].partitions)
+    return [each for each in node.coordinator.groups() if partition_for(each.group_id, count) == partition.index]
+
+
 def _coordinated(node: Services, name: str) -> CoordinatedGroup:
-    if OFFSETS_TOPIC not in node.image.topics_by_name:
-        raise no_group(name, {})
     group = node.groups().group(name)
     if group is None:
         raise no_group(name, {group.group_id: group for group in node.groups().groups()})

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.partitions.cleaner import Cleaner
-from walrusmq.broker.partitions.retention import Retention
-from walrusmq.protocol.errors import UnknownTopicOrPartition
+from walrusmq.broker.node import Node
+from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
 from walrusmq.segments.partition import Partition
 
 __tracebackhide__ = True
@@ -18,26 +17,31 @@ async def roll_over(node: Services, topic: str) -> None:
         raise UnknownTopicOrPartition(f"there is no topic {topic!r}")
     for index in range(len(known.partitions)):
         await node.requested_rollovers.roll_over(known.id, index)
+    await node.proposer.others_have_applied()
 
 
-async def compact(node: Services, cleaner: Cleaner) -> None:
-    """Compact every topic with compaction enabled, up to its last record."""
-    for partition in node.led:
-        if partition.config.needs_keys:
-            await _seal_records(node, partition)
-    await cleaner.compact_all()
+async def seal_keyed(node: Node, partition: Partition) -> None:
+    """Seal the records of a compacted partition, because only sealed segments are compacted."""
+    if partition.config.needs_keys:
+        await _seal_records(node, partition)
 
 
-async def apply_retention(node: Services, retention: Retention) -> None:
-    """Remove the records that exceed their topic's retention time or size."""
-    now_ms = node.clock.now_ms()
-    for partition in node.led:
-        retention_ms = partition.config.retention_ms
-        if retention_ms >= 0 and partition.is_open_past(now_ms - retention_ms):
-            await _seal_records(node, partition)
-    await retention.apply()
+async def check_is_gathered(node: Node, partition: Partition) -> None:
+    """Raise NotLeaderOrFollower while the leader of a compacted partition still fetches segments from other nodes."""
+    if partition.config.needs_keys and any(
+        each.size_bytes and not node.store.holds(each) for each in partition.chain.sealed
+    ):
+        raise NotLeaderOrFollower(f"some segments of {partition} aren't here yet")
 
 
-async def _seal_records(node: Services, partition: Partition) -> None:
+async def seal_expired(node: Node, partition: Partition) -> None:
+    """Seal the records that exceed their topic's retention time, because only sealed segments are removed."""
+    retention_ms = partition.config.retention_ms
+    if retention_ms >= 0 and partition.is_open_past(node.clock.now_ms() - retention_ms):
+        await _seal_records(node, partition)
+
+
+async def _seal_records(node: Node, partition: Partition) -> None:
     if partition.log_end_offset > partition.log.segment.first_offset:
-        await node.requested_rollovers.roll_over(partition.topic_id, partition.index)
+        await node.services.requested_rollovers.roll_over(partition.topic_id, partition.index)
+        await node.proposer.others_have_applied()

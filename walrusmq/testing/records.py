@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator
 
-from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.node import Node
 from walrusmq.broker.overview.segment_map import gaps_of
-from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
+from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.segments.partition import Partition
@@ -21,45 +19,36 @@ __tracebackhide__ = True
 READ_BYTES = 1 << 20
 """How much is read from a partition at a time."""
 RETRY_S = 0.002
-"""The retry interval while a segment's index is being built."""
+"""The retry interval while a segment's index is being built, or another node is asked."""
 
 
-async def records_of(node: Services, topic: str) -> list[Record]:
-    """Every committed record of a topic, by partition and offset. Empty if there is no such topic."""
-    known = node.image.topics_by_name.get(topic)
-    found: list[Record] = []
-    for index in range(len(known.partitions) if known is not None else 0):
-        partition = node.led.get(topic, index)
-        if partition is not None:
-            found += [record async for record in _records_in(partition)]
-    return found
+async def span_of(node: Node, partition: Partition) -> Span:
+    """Where a partition begins and ends."""
+    gaps = gaps_of(node.image.partition(partition.topic_id, partition.index))
+    return Span(partition.log_start_offset, partition.high_watermark, gaps)
 
 
-async def spans_of(node: Services) -> dict[TopicPartition, Span]:
-    """Where each partition of the users' topics begins and ends."""
-    spans = {}
-    for topic, index, _ in node.image.partitions():
-        partition = None if is_internal(topic.name) else node.led.get(topic.name, index)
-        if partition is not None:
-            gaps = gaps_of(topic.partitions[index])
-            spans[TopicPartition(topic.name, index)] = Span(partition.log_start_offset, partition.high_watermark, gaps)
-    return spans
-
-
-async def _records_in(partition: Partition) -> AsyncIterator[Record]:
+async def records_in(partition: Partition) -> list[Record]:
+    """Every committed record of a partition. Raises NotLeaderOrFollower if the partition moves meanwhile."""
     topic, index = partition.topic, partition.index
     offset, end = partition.log_start_offset, partition.high_watermark
+    found = []
     while offset < end:
-        region = partition.read(offset, READ_BYTES, True)
+        if partition.is_gone:
+            raise NotLeaderOrFollower(f"{partition} has moved")
+        region = partition.read(max(offset, partition.log_start_offset), READ_BYTES, True)
         if region is None:
+            if partition.log_start_offset >= end:
+                break
             await asyncio.sleep(RETRY_S)
             continue
         for batch in decode_batches(_bytes_of(region)):
             records = [] if batch.header.is_control else batch.records
             for each in records:
                 if offset <= each.offset < end:
-                    yield Record(topic, index, each.offset, each.timestamp, each.key, each.value, each.headers)
+                    found.append(Record(topic, index, each.offset, each.timestamp, each.key, each.value, each.headers))
             offset = batch.header.last_offset + 1
+    return found
 
 
 def _bytes_of(region: FileRegion | bytes) -> bytes:

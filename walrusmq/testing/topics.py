@@ -27,12 +27,14 @@ def plain_configs(topic: str, given: Mapping[str, object]) -> dict[str, str]:
         raise BrokerError(ErrorCode.INVALID_CONFIG, f"creating topic {topic}", str(error)) from None
 
 
-async def create_topic(node: Services, name: str, partitions: int | None, configs: Mapping[str, str]) -> None:
+async def create_topic(
+    node: Services, name: str, partitions: int | None, copies: int | None, configs: Mapping[str, str]
+) -> None:
     """Create a topic that can be used at once, on all nodes. Raises BrokerError, as `Admin` does."""
     requested = CreatableTopic(
         name=name,
         num_partitions=DEFAULT_COUNT if partitions is None else partitions,
-        replication_factor=DEFAULT_COUNT,
+        replication_factor=DEFAULT_COUNT if copies is None else copies,
         configs=[CreatableTopicConfig(name=config, value=value) for config, value in configs.items()],
     )
     try:

@@ -1,0 +1,210 @@
+"""The fixture ``walrus_cluster``, used as an application's tests would use it."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient
+from support.waiting import PROCESS_PATIENCE_S
+
+from walrusmq.testing import Broker, Cluster
+
+pytestmark = pytest.mark.slow
+
+PARTITIONS = 3
+QUICK = {"reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 2}
+
+
+class Shop:
+    """An idempotent producer, and a group that must read each of its records once and in order."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        cluster.create_topic("orders", partitions=PARTITIONS, replication_factor=3, min_insync_replicas=2)
+        self._cluster = cluster
+        config = {"bootstrap.servers": cluster.bootstrap_servers, "topic.metadata.refresh.interval.ms": 500, **QUICK}
+        self._producer = Producer({**config, "enable.idempotence": True})
+        self.consumer = Consumer(
+            {**config, "group.id": "billing", "auto.offset.reset": "earliest", "auto.commit.interval.ms": 50}
+        )
+        self.consumer.subscribe(["orders"])
+        self.sent: list[tuple[int, bytes]] = []
+        self._read: list[tuple[int, bytes]] = []
+
+    def send(self) -> None:
+        """Send a record to each partition, without waiting."""
+        for partition in range(PARTITIONS):
+            self.sent.append((partition, b"%04d" % len(self.sent)))
+            self._producer.produce("orders", self.sent[-1][1], partition=partition)
+
+    def check(self) -> None:
+        """Send more, and wait until all is stored, read and committed."""
+        self.send()
+        assert self._producer.flush(PROCESS_PATIENCE_S) == 0
+        while len(self._read) < len(self.sent):
+            message = self.consumer.poll(PROCESS_PATIENCE_S)
+            assert message is not None
+            assert message.error() is None
+            self._read.append((message.partition(), message.value()))
+        assert sorted(self._read, key=lambda each: each[0]) == sorted(self.sent)
+        assert [(each.partition, each.value) for each in self._cluster.records("orders")] == sorted(self.sent)
+        self._cluster.wait_for(lambda: self._cluster.lag("billing") == 0, timeout=PROCESS_PATIENCE_S)
+
+
+@pytest.fixture
+def shop(walrus_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> Iterator[Shop]:
+    shop = Shop(walrus_cluster)
+    shop.check()
+    yield shop
+    shop.consumer.close()
+    assert [each.message for each in caplog.get_records("call") if each.levelno >= logging.ERROR] == []
+
+
+def in_sync(broker: Broker) -> set[int]:
+    """The nodes that write the first partition, as a client sees them."""
+    admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers, **QUICK})
+    return set(admin.list_topics("orders", timeout=PROCESS_PATIENCE_S).topics["orders"].partitions[0].isrs)
+
+
+def test_clients_go_on_without_the_leader_the_coordinator_or_the_controller(
+    walrus_cluster: Cluster, shop: Shop
+) -> None:
+    cluster = walrus_cluster
+    for find in (lambda: cluster.leader("orders"), lambda: cluster.coordinator("billing"), cluster.controller):
+        victim = find()
+        shop.send()
+        victim.kill()
+        assert find() is not victim
+        shop.check()
+        with pytest.raises(AssertionError, match=r"has 2 of 3 copies.*brokers\[\d\] is down"):
+            cluster.wait_for_copies(timeout=0)
+        victim.restart()
+        cluster.wait_for_copies()
+
+
+def test_every_disk_can_be_lost_in_turn(walrus_cluster: Cluster, shop: Shop) -> None:
+    addresses = walrus_cluster.bootstrap_servers
+    for broker in walrus_cluster.brokers:
+        shop.send()
+        broker.lose_disk()
+        shop.check()
+        walrus_cluster.wait_for_copies()
+    assert walrus_cluster.bootstrap_servers == addresses
+    assert [broker.node_id for broker in walrus_cluster.brokers] == [4, 5, 6]
+    assert in_sync(walrus_cluster.leader("orders")) == {4, 5, 6}
+    shop.check()
+
+
+def test_clients_go_on_while_a_link_is_cut_or_the_leader_is_isolated(walrus_cluster: Cluster, shop: Shop) -> None:
+    cluster = walrus_cluster
+    one = cluster.leader("orders")
+    other = next(each for each in cluster.brokers if each is not one)
+    cluster.cut_link(one, other)
+    shop.check()
+    with pytest.raises(AssertionError, match=r"has 2 of 3 copies.*the link between .* is cut"):
+        cluster.wait_for_copies(timeout=0)
+    cluster.heal(other, one)
+    cluster.wait_for_copies()
+    with cluster.isolate(isolated := cluster.leader("orders")):
+        assert isolated.node_id not in in_sync(cluster.leader("orders"))
+        shop.check()
+    cluster.wait_for_copies()
+    shop.check()
+
+
+def test_the_whole_cluster_pauses_dies_and_comes_back_in_any_order(walrus_cluster: Cluster, shop: Shop) -> None:
+    cluster = walrus_cluster
+    with cluster.pause(), pytest.raises(RuntimeError, match=r"no majority: brokers\[0\] is paused"):
+        cluster.records("orders")
+    cluster.kill()
+    with pytest.raises(RuntimeError, match=r"all nodes of this cluster are down: call restart\(\)"):
+        cluster.kill()
+    first, second, third = cluster.brokers
+    third.restart()
+    with pytest.raises(RuntimeError, match="can't start until it reaches a majority"):
+        third.records("orders")
+    second.restart()
+    first.restart()
+    shop.check()
+    cluster.shut_down()
+    cluster.restart()
+    shop.check()
+
+
+def test_faults_and_groups_work_as_on_one_broker(walrus_cluster: Cluster, shop: Shop) -> None:
+    cluster = walrus_cluster
+    faults = [
+        cluster.fail("Produce", error="NOT_ENOUGH_REPLICAS", times=2),
+        cluster.drop_connection("Produce", after="append"),
+        cluster.delay("Fetch", 0.01, times=2),
+    ]
+    shop.check()
+    cluster.wait_for(lambda: [fault.used for fault in faults] == [2, 1, 2])
+    assert [name for broker in cluster.brokers for name in broker.groups] == ["billing"]
+    assert "billing" in cluster.coordinator("billing").groups
+    (member,) = cluster.groups["billing"].members
+    cluster.rebalance("billing")
+    assert cluster.groups["billing"].state == "PreparingRebalance"
+    cluster.expire_session(member)
+    assert member not in cluster.groups["billing"].members
+    shop.consumer.unsubscribe()
+    cluster.reset()
+    assert cluster.records("orders") == []
+    assert not any(group.offsets for group in cluster.groups.values())
+
+
+@pytest.mark.walrus(nodes=4, num_partitions=4)
+def test_all_nodes_share_the_mark_the_clock_and_the_upkeep(walrus_cluster: Cluster) -> None:
+    cluster = walrus_cluster
+    cluster.create_topic("prices", cleanup_policy="compact")
+    for partition in range(4):
+        cluster.send("orders", b"42", partition=partition)
+        for price in (b"old", b"new"):
+            cluster.send("prices", price, key=b"fish", partition=partition)
+    cluster.roll_over("orders")
+    assert len(cluster.records("orders")) == 4
+    cluster.leader("prices").kill()
+    cluster.wait_for_copies()  # the fourth node takes its place
+    cluster.compact()
+    assert [record.value for record in cluster.records("prices")] == [b"new"] * 4
+    cluster.send("orders", b"43")
+    cluster.clock.advance(days=8)
+    cluster.apply_retention()
+    assert cluster.records("orders") == []
+
+
+def test_misuse_is_explained_and_nothing_is_left_behind() -> None:
+    cluster = Cluster()
+    for call in (cluster.kill, cluster.restart, cluster.heal, cluster.wait_for_copies, lambda: cluster.leader("a")):
+        with pytest.raises(RuntimeError, match="this cluster isn't running"):
+            call()
+    threads, files = threading.active_count(), psutil.Process().num_fds()
+    with cluster:
+        first, second, third = cluster.brokers
+        folders = [broker._host.folder.name for broker in cluster.brokers]
+        cluster.create_topic("single", replication_factor=1)
+        with pytest.raises(LookupError, match=r"no partition 1 of 'single'; topics and records: single \(0\)"):
+            cluster.leader("single", 1)
+        with pytest.raises(LookupError, match="there is no group 'nobody'"):
+            cluster.rebalance("nobody")
+        with pytest.raises(ValueError, match="1 isn't a node of this cluster"):
+            cluster.isolate(1)
+        with pytest.raises(ValueError, match="a link connects two nodes"):
+            cluster.cut_link(first, first)
+        cluster.leader("single").kill()
+        with pytest.raises(RuntimeError, match=r"no node that works has single/0; brokers\[\d\] is down"):
+            cluster.records("single")
+        cluster.lose_disk()
+        assert cluster.summary() == "topics and records: none; groups: none"
+        folders += [broker._host.folder.name for broker in cluster.brokers]
+        second.pause()
+        cluster.isolate(third)
+        third.restart()
+    assert not any(Path(folder).exists() for folder in folders)
+    assert threading.active_count() <= threads
+    assert psutil.Process().num_fds() <= files

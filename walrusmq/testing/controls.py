@@ -1,0 +1,281 @@
+"""What a test can do to a broker. A cluster does the same to all of its nodes, or to the one that is concerned."""
+
+from __future__ import annotations
+
+import time
+from abc import abstractmethod
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import Any, Literal, TypeVar
+
+from walrusmq.broker.groups.offsets import partition_for
+from walrusmq.broker.metadata.image import TopicImage
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
+from walrusmq.broker.node import Node
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.records import Record
+from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.segments.partition import Partition
+from walrusmq.testing import faults, maintenance
+from walrusmq.testing.contents import POLL_S, Contents, Group, Member, Span, no_group
+from walrusmq.testing.faults import Fault, Request
+from walrusmq.testing.groups import delete_groups, expire_session, groups_in, rebalance
+from walrusmq.testing.host import Host
+from walrusmq.testing.network import Network, at_once
+from walrusmq.testing.records import records_in, span_of
+from walrusmq.testing.topics import create_topic, delete_topics, plain_configs
+
+__tracebackhide__ = True
+
+T = TypeVar("T")
+
+FAILOVER_TIMEOUT_S = 30.0
+"""How long a call waits for a new leader or controller. That takes a few seconds unless the machine is busy."""
+
+Wanted = Callable[[TopicImage, int], bool]
+"""Chooses partitions, by their topic and index."""
+Question = Callable[[Node, Partition], Awaitable[T]]
+"""Runs on a partition's leader."""
+
+
+class Controls(Contents):
+    """The faults of `Broker` and `Cluster`, and their view of the contents, which no planned fault affects."""
+
+    _hosts: Sequence[Host]
+    _network: Network
+    """Its hosts, and those of the rest of its cluster."""
+
+    @abstractmethod
+    def _open_hosts(self) -> Sequence[Host]:
+        """The hosts that have a disk. Raises RuntimeError if it isn't running."""
+
+    @abstractmethod
+    def _hosts_that_are_on(self) -> Sequence[Host]:
+        """The hosts that a fault can hit. Raises RuntimeError if there is none."""
+
+    @abstractmethod
+    def _ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+        """Run a coroutine on a node that knows the latest metadata, and return its result."""
+
+    @abstractmethod
+    def _leaders(self, wanted: Wanted) -> Mapping[TopicPartition, Host | None]:
+        """Who leads each of its partitions. None if a new leader is on its way."""
+
+    def create_topic(
+        self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
+    ) -> None:
+        """Create a topic, which can be used at once. ``replication_factor`` may exceed the number of nodes.
+
+        ``configs`` are Kafka's, with underscores for dots: ``cleanup_policy="compact"``. Raises a BrokerError that
+        says what is wrong with the topic.
+        """
+        named = plain_configs(name, configs)
+        self._ask(lambda node: create_topic(node.services, name, partitions, replication_factor, named))
+
+    def records(self, topic: str) -> list[Record]:
+        """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
+        found = self._ask_leaders(lambda _, partition: records_in(partition), of_topic(topic))
+        return [record for where in sorted(found) for record in found[where]]
+
+    @property
+    def groups(self) -> dict[str, Group]:
+        """The consumer groups by name, with their members and offsets."""
+        found = self._ask_leaders(groups_in, of_topic(OFFSETS_TOPIC))
+        return dict(sorted((group.name, group) for groups in found.values() for group in groups))
+
+    def _spans(self) -> dict[TopicPartition, Span]:
+        return self._ask_leaders(span_of, lambda topic, _: not is_internal(topic.name))
+
+    def restart(self) -> None:
+        """Restart with the same addresses and data. This also works after ``kill`` and ``shut_down``.
+
+        A node of a cluster can't start without a majority. Then this returns at once, and the node starts when it can.
+        """
+        hosts = self._open_hosts()
+        at_once(Host.shut_down, hosts)
+        self._network.start(hosts)
+
+    def kill(self) -> None:
+        """Die as after SIGKILL: connections close, and requests in progress get no response.
+
+        The data stays as it is. ``restart`` brings it back.
+        """
+        self._network.kill(self._hosts_that_are_on())
+
+    def shut_down(self) -> None:
+        """Stop gracefully, as after SIGTERM. Unlike ``stop``, this keeps the data for ``restart``."""
+        at_once(Host.shut_down, self._hosts_that_are_on())
+
+    def lose_disk(self) -> None:
+        """Die, and come back at the same address with an empty disk.
+
+        One node of a cluster gets a new ``node_id``, and the others refill it in the background.
+        """
+        hosts = self._open_hosts()
+        self._network.kill(hosts)
+        at_once(Host.wipe, hosts)
+        self._network.start(hosts)
+
+    def pause(self) -> AbstractContextManager[None]:
+        """Freeze until ``resume``, or the end of a with block. Connections stay open, and requests wait."""
+        threads = [thread for host in self._hosts_that_are_on() if not (thread := host.own_thread()).is_paused]
+        for thread in threads:
+            thread.pause()
+        return Undo(*(thread.resume for thread in threads))
+
+    def resume(self) -> None:
+        """Continue after ``pause``."""
+        for host in self._hosts:
+            if host.thread is not None:
+                host.thread.resume()
+
+    def reset(self) -> None:
+        """Delete all topics, groups and planned faults, for the next test. Clients stay connected."""
+        for host in self._open_hosts():
+            host.forget_faults()
+        self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
+        self._ask(lambda node: delete_topics(node.services))
+
+    def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
+        """Fail the next requests of this type with a Kafka error, without carrying them out.
+
+        With ``times=None``, the fault lasts until it is cancelled, for example at the end of a with block.
+
+        >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER")
+        """
+        return self._plan(faults.refusal(request, error, times))
+
+    def delay(self, request: Request, seconds: float, *, times: int | None = 1) -> Fault:
+        """Serve the next requests of this type, but delay their responses by ``seconds``."""
+        return self._plan(faults.delay(request, seconds, times))
+
+    def drop_connection(
+        self, request: Request = "Produce", *, after: Literal["request", "append"] = "request", times: int | None = 1
+    ) -> Fault:
+        """Close the connection instead of responding to the next requests of this type.
+
+        With ``after="request"``, the request isn't carried out. With ``after="append"``, it is, and only the response
+        is lost.
+        """
+        return self._plan(faults.lost_connection(request, after, times))
+
+    def expire_session(self, member: Member) -> None:
+        """Remove a member from its group, as if its session had timed out.
+
+        >>> broker.expire_session(broker.groups["billing"].members[0])
+        """
+        self._ask_coordinator(member.group, lambda node, _: expire_session(node.services, member))
+
+    def rebalance(self, group: str) -> None:
+        """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
+        self._ask_coordinator(group, lambda node, _: rebalance(node.services, group))
+
+    def roll_over(self, topic: str) -> None:
+        """Begin a new segment in each partition of a topic."""
+        self._wait_for_leaders(of_topic(topic))
+        self._ask(lambda node: maintenance.roll_over(node.services, topic))
+
+    def compact(self) -> None:
+        """Compact all topics with ``cleanup.policy=compact``, up to their last records."""
+        self._ask_leaders(maintenance.seal_keyed, any_partition)
+        self._ask_leaders(maintenance.check_is_gathered, any_partition)
+        self._ask_each(lambda node: node.partitions.cleaner.compact_all())
+
+    def apply_retention(self) -> None:
+        """Remove the records that exceed their topic's retention time or size."""
+        self._ask_leaders(maintenance.seal_expired, any_partition)
+        self._wait_for_leaders(any_partition)
+        self._ask_each(lambda node: node.partitions.retention.apply())
+
+    def _plan(self, fault: Fault) -> Fault:
+        """The nodes share one fault, so ``times`` counts the requests to all of them."""
+        self._hosts_that_are_on()
+        for host in self._hosts:
+            host.plan.faults.append(fault)
+        return fault
+
+    def _ask_each(self, question: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
+        for host in self._network.serving():
+            if host in self._hosts:
+                host.ask(question)
+
+    def _ask_coordinator(self, group: str, question: Question[None]) -> None:
+        if group not in (groups := self.groups):
+            raise no_group(group, groups)
+        self._ask_leaders(question, of_group(group))
+
+    def _wait_for_leaders(self, wanted: Wanted) -> dict[TopicPartition, int]:
+        """Wait until these partitions have leaders that serve, and return the leaders' node ids."""
+
+        async def own_id(node: Node, _: Partition) -> int:
+            return node.node_id
+
+        return self._ask_leaders(own_id, wanted)
+
+    def _ask_leaders(self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
+        """Ask the leader of each partition. While one moves or fails over, wait for its next leader."""
+        answers: dict[TopicPartition, T] = {}
+        ends_s = perf_counter() + FAILOVER_TIMEOUT_S
+        while True:
+            leaders = self._leaders(wanted)
+            by_host: dict[Host, list[TopicPartition]] = defaultdict(list)
+            for where, host in leaders.items():
+                if host is not None and where not in answers:
+                    by_host[host].append(where)
+            for host, partitions in by_host.items():
+                answers |= host.ask(partial(_answers, question, partitions))
+            missing = [where for where in leaders if where not in answers]
+            if not missing:
+                return answers
+            if perf_counter() > ends_s:
+                raise TimeoutError(f"{named(missing[0])} has no leader that answers after {FAILOVER_TIMEOUT_S:g} s")
+            time.sleep(POLL_S)
+
+
+class Undo(AbstractContextManager[None]):
+    """Ends a fault at the end of a with block."""
+
+    def __init__(self, *steps: Callable[[], None]) -> None:
+        self._steps = steps
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, *_: object) -> None:
+        for step in self._steps:
+            step()
+
+
+def any_partition(topic: TopicImage, index: int) -> bool:
+    """Choose all partitions."""
+    return True
+
+
+def of_topic(name: str) -> Wanted:
+    """Choose a topic's partitions."""
+    return lambda topic, _: topic.name == name
+
+
+def of_group(name: str) -> Wanted:
+    """Choose the partition that stores a group."""
+    return lambda topic, index: topic.name == OFFSETS_TOPIC and index == partition_for(name, len(topic.partitions))
+
+
+def named(where: TopicPartition) -> str:
+    """A partition's name in messages."""
+    return f"{where.topic}/{where.partition}"
+
+
+async def _answers(question: Question[T], partitions: Sequence[TopicPartition], node: Node) -> dict[TopicPartition, T]:
+    """The answers for those of the partitions that this node leads, and is ready to serve."""
+    answers = {}
+    for where in partitions:
+        if (partition := node.led.get(*where)) is not None:
+            try:
+                answers[where] = await question(node, partition)
+            except (NotLeaderOrFollower, NotCoordinator, CoordinatorLoadInProgress):
+                continue  # the caller asks again
+    return answers

@@ -1,0 +1,241 @@
+"""The machine of one node: its thread, its disk and its ports. The node in it can die, and start again."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import socket
+import sys
+import tempfile
+import weakref
+from collections.abc import Callable, Coroutine, Mapping
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.node import Node
+from walrusmq.broker.settings import Settings
+from walrusmq.testing.broker_thread import RESPONSE_TIMEOUT_S, BrokerThread, Forked
+from walrusmq.testing.clock import Clock
+from walrusmq.testing.disk import TemporaryDisk
+from walrusmq.testing.faults import FaultPlan
+
+__tracebackhide__ = True
+
+T = TypeVar("T")
+
+NOT_RUNNING = "this broker isn't running: use it in a with block, or call start() first"
+ANY_PORT = "127.0.0.1:0"
+DEFAULTS = {
+    "listen": ANY_PORT,
+    "internal.listen": ANY_PORT,
+    "http.listen": ANY_PORT,
+    "fsync": "never",
+    "log.segment.delete.delay.ms": 0,
+    "allow.fewer.replicas": True,
+}
+"""Free ports for all listeners. The data is temporary, so nothing is synced. Topics may ask for production's copies."""
+
+
+class Host:
+    """Any thread may call it, but not the node's own."""
+
+    def __init__(self, settings: Mapping[str, object]) -> None:
+        """``settings`` have dotted names."""
+        self.settings = {**DEFAULTS, **settings}
+        self.clock = Clock()
+        self.plan = FaultPlan()
+        self.thread: BrokerThread | None = None
+        self.folder: _Folder | None = None
+        self.node: Node | None = None
+        """The node, once it has started and until it ends."""
+        self.last_node: Node | None = None
+        """The last node that has run on this disk."""
+        self.addresses: dict[str, str] = {}
+        """The addresses of its listeners. A restart reuses them."""
+        self._ending: Node | None = None
+        """The node that is stopping. If that wait is interrupted, the next one takes over."""
+        self._starting: asyncio.Task[None] | None = None
+        self._started: Future[None] | None = None
+        """The outcome of a start, until somebody has waited for it."""
+        self._fate = "killed"
+        self._disk = TemporaryDisk()
+        self._reserved: list[socket.socket] = []
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether a start has begun, and nobody has seen its end."""
+        return self._started is not None and self.node is None
+
+    @property
+    def is_on(self) -> bool:
+        """Whether a node is starting, running or paused."""
+        return self.node is not None or self.is_starting
+
+    @property
+    def is_awake(self) -> bool:
+        """Whether other nodes get answers from it, unless a link is cut."""
+        return self.is_on and self.thread is not None and not self.thread.is_paused
+
+    @property
+    def node_id(self) -> int | None:
+        """The id that is on its disk."""
+        return None if self.last_node is None else self.last_node.node_id
+
+    def own_thread(self) -> BrokerThread:
+        """Its thread. Raises RuntimeError unless it is open, and in this process."""
+        if self.thread is None:
+            raise RuntimeError(NOT_RUNNING)
+        if self.thread.is_forked:
+            raise Forked
+        return self.thread
+
+    def check_is_awake(self) -> None:
+        """Raise a RuntimeError that says why the node can't answer."""
+        if self.own_thread().is_paused:
+            raise RuntimeError("this broker is paused: call resume() first")
+        if not self.is_on:
+            raise RuntimeError(f"this broker was {self._fate}: call restart() first")
+
+    def ask(self, question: Callable[[Node], Coroutine[Any, Any, T]]) -> T:
+        """Run a coroutine in the node's thread, and return its result. Raises RuntimeError if it can't answer."""
+        node = self.node
+        self.check_is_awake()
+        if node is None:
+            raise RuntimeError("this broker can't start until it reaches a majority of its cluster's voters")
+        return self.own_thread().run(question(node))
+
+    def open(self) -> None:
+        """Take a thread, a folder and ports. There is no node yet."""
+        if self.thread is not None:
+            raise RuntimeError("this broker is already running")
+        folder, thread = _Folder(), BrokerThread("walrusmq-broker")
+        thread.start()
+        self.folder, self.thread, self.last_node = folder, thread, None
+        self._reserve_addresses()
+
+    def close(self) -> None:
+        """End the node, and give everything back. Does nothing unless it is open, and in this process."""
+        thread, folder = self.thread, self.folder
+        if thread is None or folder is None or thread.is_forked:
+            return
+        self.thread = self.folder = self._started = None
+        try:
+            thread.resume()
+            thread.run(self._end(Node.kill))
+        finally:
+            self.addresses = {}
+            while self._reserved:
+                self._reserved.pop().close()
+            thread.stop()
+            folder.remove()
+
+    def launch(self) -> None:
+        """Begin to start a node."""
+        thread = self.own_thread()
+        assert self.folder is not None, "an open host has a folder"
+        self._started = thread.submit(self._begin(self.folder.name))
+
+    def wait_until_started(self) -> None:
+        """Wait for the end of a start, if one has begun. Raises its error."""
+        if (started := self._started) is not None:
+            try:
+                self.own_thread().result(started)
+            finally:
+                self._started = None
+
+    def kill(self) -> None:
+        """End the node, if there is one, as SIGKILL would."""
+
+        async def die() -> None:
+            self._disk.is_cut_off = True
+            await self._end(Node.kill)
+
+        self._end_by(die, "killed")
+
+    def shut_down(self) -> None:
+        """End the node, if there is one, as SIGTERM would."""
+        self._end_by(lambda: self._end(Node.stop), "shut down")
+
+    def wipe(self) -> None:
+        """Replace the folder with an empty one. The node has ended."""
+        assert self.folder is not None, "an open host has a folder"
+        self.folder.remove()
+        self.folder, self.last_node = _Folder(), None
+
+    def forget_faults(self) -> None:
+        """Drop the planned faults, and release delayed responses."""
+        self.plan.faults.clear()
+        self.own_thread().loop.call_soon_threadsafe(self.plan.end_delays)
+
+    def _end_by(self, end: Callable[[], Coroutine[Any, Any, None]], fate: str) -> None:
+        thread = self.own_thread()
+        self._started, self._fate = None, fate
+        ended = thread.submit(end())
+        thread.resume()
+        thread.result(ended)
+
+    async def _begin(self, folder: str) -> None:
+        self._starting = asyncio.current_task()
+        self._disk = TemporaryDisk()
+        settings = Settings.load({**self.settings, **self.addresses, "data.dir": folder})
+        if self.last_node is None and not settings.join:
+            self._found(settings)
+        node = Node(settings, files=self._disk, clock=self.clock, new_route=self.plan.new_route)
+        node.store.shared.clients_now_ms = self.clock._clients_now_ms
+        await node.start()
+        assert node.internal_address is not None, "a running node has an internal listener"
+        self.addresses = {
+            "listen": "{}:{}".format(*node.listen_address),
+            "internal.listen": "{}:{}".format(*node.internal_address),
+        }
+        self.node = self.last_node = node
+
+    def _found(self, settings: Settings) -> None:
+        """Give an empty folder its identity. Otherwise the node would first listen for a cluster that has lost it."""
+        folder = DataFolder(settings.data_dir, self._disk)
+        folder.open(settings.node_id, settings.cluster_id)
+        folder.close()
+
+    def _reserve_addresses(self) -> None:
+        """Pick free ports and hold them until ``close``, so that no other test gets them while the node is down.
+
+        A socket that is bound but doesn't listen holds a port. Only Linux lets the node listen there at the same time.
+        """
+        for name in ("listen", "internal.listen"):
+            if sys.platform == "linux" and self.settings[name] == ANY_PORT:
+                holder = socket.socket()
+                self._reserved.append(holder)
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                holder.bind(("127.0.0.1", 0))
+                self.addresses[name] = "{}:{}".format(*holder.getsockname())
+
+    async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
+        """Stop or kill the node, if there is one, and return once its files are closed."""
+        self.plan.end_delays()
+        if self._starting is not None and not self._starting.done():  # the start was interrupted: let it clean up
+            if not self._starting.cancelling():
+                self._starting.cancel()
+            await asyncio.wait([self._starting])
+        node = self._ending = self.node or self._ending
+        self.node = None
+        if node is not None:
+            await end(node)
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+                while node.is_stuck:
+                    await node.stop()
+        self._ending = None
+
+
+class _Folder:
+    """A temporary folder. Unlike a TemporaryDirectory, it survives the exit of a forked process."""
+
+    def __init__(self) -> None:
+        self.name = tempfile.mkdtemp(prefix="walrusmq-")
+        self.remove = weakref.finalize(self, self._remove, self.name, os.getpid())
+
+    @staticmethod
+    def _remove(path: str, owner_pid: int) -> None:
+        if os.getpid() == owner_pid and os.path.exists(path):
+            shutil.rmtree(path)

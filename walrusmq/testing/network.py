@@ -1,0 +1,91 @@
+"""The hosts of one cluster, and the links between them. A single broker has a network of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence, Set
+from concurrent.futures import ThreadPoolExecutor
+
+from walrusmq.testing.disk import KILLED
+from walrusmq.testing.host import Host
+from walrusmq.testing.logs import without_logs
+
+__tracebackhide__ = True
+
+Link = frozenset[Host]
+"""The two ends."""
+
+
+class Network:
+    """Knows which nodes can work: a node needs a majority of the voters, even to start."""
+
+    def __init__(self, hosts: Sequence[Host]) -> None:
+        self.hosts = tuple(hosts)
+        self.cut_links: Set[Link] = frozenset()
+
+    def set_cut_links(self, links: Set[Link]) -> None:
+        """Cut these links, and heal all others."""
+        self.cut_links = links
+        for host in self.hosts:
+            if host.thread is not None:
+                others = [other for other in self.hosts if {host, other} in links and other.addresses]
+                host.own_thread().cut_off({other.addresses["internal.listen"] for other in others})
+
+    def links_of(self, hosts: Sequence[Host]) -> set[Link]:
+        """All links that end at one of these hosts."""
+        return {frozenset((host, other)) for host in hosts for other in self.hosts if other is not host}
+
+    def kill(self, hosts: Sequence[Host]) -> None:
+        """Kill their nodes. Those take a moment to end, in which they must not tell anybody that their disks fail."""
+        links = self.links_of(hosts) - self.cut_links
+        self.set_cut_links(self.cut_links | links)
+        try:
+            with without_logs(lambda record: KILLED in record.getMessage()):
+                at_once(Host.kill, hosts)
+        finally:
+            self.set_cut_links(self.cut_links - links)
+
+    def has_majority(self, host: Host) -> bool:
+        """Whether the host reaches a majority of the voters, directly or through others."""
+        nodes = [node for each in self.hosts if (node := each.last_node) is not None]
+        if len(self.hosts) == 1 or not nodes:
+            return True
+        voters = max(nodes, key=lambda node: node.image.applied_index).log.core.configuration.voters
+        reached = [host]
+        for near in reached:
+            others = (each for each in self.hosts if each.is_awake and each not in reached)
+            reached += [each for each in others if {near, each} not in self.cut_links]
+        return 2 * sum(each.node_id in voters for each in reached) > len(voters)
+
+    def serving(self) -> list[Host]:
+        """The hosts whose nodes can serve clients. This waits for those that start."""
+        able = [host for host in self.hosts if host.is_awake and self.has_majority(host)]
+        for host in able:
+            host.wait_until_started()
+        return [host for host in able if (node := host.node) is not None and node.lifecycle.is_serving]
+
+    def start(self, hosts: Sequence[Host]) -> None:
+        """Start a node on each of these hosts, and wait for all that have a majority.
+
+        One with an empty disk joins the others. If all disks are empty, the first founds the cluster.
+        """
+        if self.cut_links:  # a host that has been closed has a new thread and new ports
+            self.set_cut_links(self.cut_links)
+        for host in hosts:
+            members = [each for each in self.hosts if each.node_id is not None and each.addresses]
+            if host.node_id is None and len(self.hosts) > 1:
+                host.settings.pop("join", None)
+                if members:
+                    host.settings["join"] = ",".join(each.addresses["internal.listen"] for each in members)
+            host.launch()
+            if not members:
+                host.wait_until_started()
+        self.serving()
+
+
+def at_once(do: Callable[[Host], None], hosts: Sequence[Host]) -> None:
+    """Call a function on several hosts in parallel. Waits for all of them, then raises the first error."""
+    if len(hosts) == 1:
+        do(hosts[0])
+    elif hosts:
+        with ThreadPoolExecutor(len(hosts)) as threads:
+            list(threads.map(do, hosts))
