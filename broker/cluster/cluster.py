@@ -8,6 +8,7 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import Run
@@ -88,7 +89,13 @@ class Cluster:
             if caller is None:
                 return founder(settings.node_id, settings.cluster_id)
             settings.join = (caller,)
-        joined = await (await self._ensure_multi_node()).peers.join(settings.node_id, settings.join)
+        peers = (await self._ensure_multi_node()).peers
+        try:
+            joined = await peers.join(settings.node_id, settings.join)
+        except NoClusterYet:
+            identity = founder(settings.node_id, settings.cluster_id)
+            peers.take_ids(identity.node_id, identity.cluster_id)
+            return identity
         return NodeIdentity(
             joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs,
             replaces=joined.replaces, given_node_id=None if settings.node_id == joined.node_id else settings.node_id,
@@ -103,7 +110,7 @@ class Cluster:
         log = self._parts.proposer.log
         self._has_log = True
         if self._multi_node is None and log.is_alone:
-            if join:
+            if join and not self._parts.settings.join_or_found:
                 raise OwnCluster(
                     f"{folder} belongs to a node that founded a cluster of its own, {self._parts.me.cluster_id}: to "
                     "join another one, start with an empty data.dir; to keep this one, leave join out"

@@ -9,6 +9,10 @@ class JoinRefused(Exception):
     """The cluster has permanently refused this node. The message says why, and what to do."""
 
 
+class NoClusterYet(Exception):
+    """All nodes in ``join`` are waiting for a cluster too."""
+
+
 class RemovedFromCluster(Exception):
     """This node was removed, and can't start or keep running."""
 

@@ -18,11 +18,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from typing import NamedTuple
 
-from walrusmq.broker.cluster.errors import JoinRefused
+from walrusmq.broker.cluster.errors import JoinRefused, NoClusterYet
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
-from walrusmq.consensus.transport.errors import NoCommonVersion, SecretNeeded, TransportError, WrongSecret
+from walrusmq.consensus.transport.errors import NoCommonVersion, NotJoined, SecretNeeded, TransportError, WrongSecret
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
@@ -76,14 +76,17 @@ class Joining:
         self._transport = transport
         self._request_for = request_for
         self._seeds = [Address(*seed) for seed in seeds]
+        self._unjoined: set[Address] = set()
+        """The nodes that have answered in this round that they belong to no cluster."""
 
-    async def join(self) -> Joined:
-        """Join, however long that takes. Raises JoinRefused."""
+    async def join(self, *, may_found: bool = False) -> Joined:
+        """Join, however long that takes. Raises JoinRefused, and NoClusterYet if this node ``may_found`` one."""
         reported: dict[Address, str] = {}
         wait_s = RETRY_S
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while True:
+            self._unjoined.clear()
             for seed in self._seeds:
                 try:
                     joined, problem = await self._ask(seed)
@@ -94,6 +97,8 @@ class Joining:
                 if problem != reported.get(seed) and loop.time() - began_s >= WARN_AFTER_S:
                     logger.warning("can't join the cluster yet, retrying (setting join): %s", problem)
                     reported[seed] = problem
+            if may_found and self._unjoined.issuperset(self._seeds):
+                raise NoClusterYet
             await asyncio.sleep(wait_s)
             wait_s = min(2 * wait_s, MAX_RETRY_S)
 
@@ -108,6 +113,8 @@ class Joining:
             except FINAL_HELLOS:
                 raise
             except TransportError as error:
+                if isinstance(error, NotJoined):
+                    self._unjoined.add(address)
                 return None, f"{address}: {error}"
             if response.error_code == ErrorCode.NONE:
                 return _joined(response), ""

@@ -96,11 +96,15 @@ class Peers:
         return self._bound
 
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
-        """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused."""
+        """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused, NoClusterYet."""
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
-        self.transport.identity = replace(self.transport.identity, cluster_id=joined.cluster_id, node_id=joined.node_id)
+        self.take_ids(joined.node_id, joined.cluster_id)
         self._introduced = joined.members
         return joined
+
+    def take_ids(self, node_id: int, cluster_id: str) -> None:
+        """Give these ids in further hellos."""
+        self.transport.identity = replace(self.transport.identity, cluster_id=cluster_id, node_id=node_id)
 
     async def rediscover(self, seeds: Sequence[HostPort]) -> None:
         """Ask for the other members' addresses, if the log doesn't have them yet. Raises JoinRefused."""
@@ -113,7 +117,8 @@ class Peers:
                 self.find_own_address([seed])
             return self._join_request(node_id, cluster_id)
 
-        return await Joining(self.transport, request_for, seeds).join()
+        may_found = cluster_id is None and self._settings.join_or_found
+        return await Joining(self.transport, request_for, seeds).join(may_found=may_found)
 
     def open(self) -> None:
         """Start handling peer messages, now that the metadata log is open."""

@@ -107,6 +107,12 @@ class Settings(TopicDefaults):
         "The internal.listen of one or more nodes of the cluster to join. Unset: a new data folder starts a new "
         "cluster.",
     )
+    join_or_found: bool = ours(
+        Boolean(),
+        False,
+        "With a new data folder, found the cluster if all nodes in join answer that they have none yet. Set this on "
+        "one node only. It then never founds a second cluster after it has lost its folder.",
+    )
     cluster_secret: HiddenText | None = ours(  # noqa: RUF009
         SecretText(LEAST_SECRET_CHARACTERS),
         None,
