@@ -20,6 +20,8 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support import waiting
 from support.broker_process import free_port
+from support.confluent import produce
+from support.samples import Sample
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.cli.commands import Failed
@@ -73,6 +75,14 @@ def test_three_nodes_serve_stop_cleanly_and_restart(tmp_path: Path) -> None:
         assert [each["listen"] for each in again] == [each["listen"] for each in facts]
         known = AdminClient({"bootstrap.servers": again[2]["listen"]}).list_topics(timeout=10).topics["t"]
         assert sorted(partition.leader for partition in known.partitions.values()) == [1, 2, 3]
+
+
+@pytest.mark.slow
+def test_a_single_node_accepts_topics_with_the_copies_of_production(tmp_path: Path) -> None:
+    with dev(tmp_path, "--nodes", "1", "--port", str(free_port())) as (_, (node,)):
+        admin = AdminClient({"bootstrap.servers": node["listen"]})
+        admin.create_topics([NewTopic("orders", 1, 3, config={"min.insync.replicas": "2"})])["orders"].result()
+        assert produce(node["listen"], "orders", [Sample(None, b"42", ())]) == [0]
 
 
 def test_starting_a_running_cluster_again_is_an_error(tmp_path: Path) -> None:
