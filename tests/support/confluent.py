@@ -84,6 +84,19 @@ def end_offset(bootstrap: str, topic: str) -> int:
     return int(end)
 
 
+def committed(bootstrap: str, group: str, topic: str, partitions: int, *, commit: int | None = None) -> list[int]:
+    """A group's offsets in a topic. With ``commit``, it first commits that offset for each partition."""
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "log_level": 2})
+    try:
+        if commit is not None:
+            offsets = [TopicPartition(topic, index, commit) for index in range(partitions)]
+            assert not any(each.error for each in consumer.commit(offsets=offsets, asynchronous=False))
+        found = consumer.committed([TopicPartition(topic, index) for index in range(partitions)], TIMEOUT_S)
+        return [each.offset for each in found]
+    finally:
+        consumer.close()
+
+
 def _received(message: Message) -> Received:
     offset = message.offset()
     assert offset is not None
