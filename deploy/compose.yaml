@@ -20,6 +20,8 @@ services:
     build: .. # only here: parallel builds of one image collide
     environment:
       <<: *settings
+      WALRUS_JOIN: node-2:9093,node-3:9093
+      WALRUS_JOIN_OR_FOUND: "true" # it founds the cluster only if the other two are new as well
       WALRUS_ADVERTISED_LISTENER: localhost:9092
       WALRUS_GATEWAY_LISTEN: 0.0.0.0:9095 # this port alone reaches the whole cluster
       WALRUS_GATEWAY_ADVERTISED_LISTENER: localhost:9095
@@ -31,7 +33,6 @@ services:
     pull_policy: never
     environment:
       <<: *settings
-      WALRUS_NODE_ID: 2
       WALRUS_JOIN: node-1:9093,node-3:9093
       WALRUS_ADVERTISED_LISTENER: localhost:19092
     ports: ["127.0.0.1:19092:9092"]
@@ -42,7 +43,6 @@ services:
     pull_policy: never
     environment:
       <<: *settings
-      WALRUS_NODE_ID: 3
       WALRUS_JOIN: node-1:9093,node-2:9093
       WALRUS_ADVERTISED_LISTENER: localhost:29092
     ports: ["127.0.0.1:29092:9092"]

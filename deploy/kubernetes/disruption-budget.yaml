@@ -1,4 +1,4 @@
-# Evictions take one pod at a time, so the others keep their majority.
+# Evictions take one pod at a time, and wait until it is ready. So the others keep their majority, and two copies.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

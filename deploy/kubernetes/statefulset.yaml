@@ -7,7 +7,7 @@ spec:
   replicas: 3
   serviceName: walrusmq-nodes
   # After a full stop, no pod is ready until a majority runs. Starting them in order would wait forever.
-  # Updates still go one pod at a time.
+  # Updates still go one pod at a time, and wait until that pod is ready: until it has its copies again.
   podManagementPolicy: Parallel
   minReadySeconds: 5
   selector:
@@ -28,7 +28,13 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
+        - topologyKey: kubernetes.io/hostname # copies share a machine only if there are too few machines
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: walrusmq}
+        - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
@@ -37,8 +43,8 @@ spec:
         - name: walrusmq
           image: walrusmq
           imagePullPolicy: IfNotPresent
-          # Pod 0 founds the cluster, and the others join it. If pod 0 has lost its volume and the cluster still
-          # answers, it joins too: it must not found a second one.
+          # Pod 0 founds the cluster if pods 1 and 2 are new as well. Otherwise a pod with a new volume joins, and
+          # replaces the node that had its name.
           command:
             - sh
             - -c
@@ -46,12 +52,7 @@ spec:
               for pod in walrusmq-0 walrusmq-1 walrusmq-2; do
                 [ $pod = "$POD_NAME" ] || export WALRUS_JOIN="${WALRUS_JOIN:+$WALRUS_JOIN,}$pod.$DOMAIN:9093"
               done
-              cluster_answers() {
-                walrusmq nodes --bootstrap "walrusmq-1.$DOMAIN:9092,walrusmq-2.$DOMAIN:9092" >/dev/null 2>&1
-              }
-              if [ "$POD_NAME" = walrusmq-0 ] && { [ -e /data/node.json ] || ! cluster_answers; }; then
-                unset WALRUS_JOIN
-              fi
+              [ "$POD_NAME" != walrusmq-0 ] || export WALRUS_JOIN_OR_FOUND=true
               exec walrusmq serve
           envFrom:
             - configMapRef: {name: walrusmq}
@@ -86,7 +87,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
+          readinessProbe: # after a start, passes once the node has its copies
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2

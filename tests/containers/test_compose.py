@@ -14,9 +14,9 @@ import pytest
 import yaml
 from docker.models.containers import Container
 from support.broker_process import free_port
-from support.containers import run, wait_for_series
+from support.containers import has_all_copies, run, wait_for_series
 
-from benchmarks.containers import CheckedTraffic
+from benchmarks.containers import CheckedTraffic, until
 
 FILE = Path(__file__).parents[2] / "deploy" / "compose.yaml"
 NODES = ("node-1", "node-2", "node-3")
@@ -71,7 +71,7 @@ def test_compose_accepts_the_file_as_it_is(program: list[str]) -> None:
     subprocess.run([*program, "-f", FILE, "config", "--quiet"], check=True)
 
 
-def test_the_cluster_keeps_its_records_through_down_and_up(
+def test_the_cluster_keeps_its_records_through_down_and_up_even_without_the_first_nodes_volume(
     compose: Callable[..., str], engine: docker.DockerClient
 ) -> None:
     def container(service: str) -> Container:
@@ -85,8 +85,11 @@ def test_the_cluster_keeps_its_records_through_down_and_up(
     up()
     with CheckedTraffic(compose("port", "node-1", "9092"), "orders") as traffic:
         traffic.wait_for_progress()
+    (volume,) = (mount["Name"] for mount in container("node-1").attrs["Mounts"])
     compose("down")
+    engine.volumes.get(volume).remove()
     up()
+    until(lambda: has_all_copies(container("node-1"), "orders", 4))
     traffic.read_again()
     assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
     with CheckedTraffic(compose("port", "node-1", "9095"), "through-the-gateway") as other:

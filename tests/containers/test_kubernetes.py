@@ -17,7 +17,7 @@ import docker
 import pytest
 import yaml
 from docker.models.containers import Container
-from support.containers import get, run
+from support.containers import get, has_all_copies, run
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.network import Network
 
@@ -159,6 +159,7 @@ def test_a_rolling_update_drains_each_pod_and_loses_nothing(kubelet: Kubelet, im
             kubelet.stop(number)
             kubelet.start(number)
             kubelet.wait_until_ready()
+            assert has_all_copies(kubelet.pods[number], "orders", int(node_id)), "the next pod would stop too early"
         shell("touch /tmp/enough")
         producing.result()
         assert shell("walrusmq consume orders | sort -n") == shell("seq $(cat /tmp/last)")
@@ -179,10 +180,22 @@ def test_after_a_full_stop_two_pods_with_new_addresses_are_enough(kubelet: Kubel
     assert run(kubelet.pods[1], "walrusmq", "consume", "greetings") == "hello\n"
 
 
-def test_pod_0_with_an_empty_volume_joins_instead_of_founding_a_second_cluster(kubelet: Kubelet) -> None:
-    kubelet.stop(0)
+def test_pod_0_with_an_empty_volume_replaces_its_node_even_if_it_starts_first(kubelet: Kubelet) -> None:
+    def identity() -> dict[str, Any]:
+        return json.loads(run(kubelet.pods[0], "cat", "/data/node.json"))
+
+    run(kubelet.pods[0], "sh", "-c", "seq 100 | walrusmq produce numbers")
+    before = identity()
+    for number in range(3):
+        kubelet.stop(number)
     del kubelet.volumes[0]
     kubelet.start(0)
+    until(lambda: b"can't join the cluster yet" in kubelet.pods[0].logs())
+    kubelet.start(1)
+    kubelet.start(2)
     kubelet.wait_until_ready()
-    identities = [json.loads(run(pod, "cat", "/data/node.json")) for pod in kubelet.pods.values()]
-    assert len({identity["cluster_id"] for identity in identities}) == 1
+    assert identity()["cluster_id"] == before["cluster_id"]
+    until(lambda: has_all_copies(kubelet.pods[0], "numbers", identity()["node_id"]))
+    removed = f"node {before['node_id']} was removed from the cluster".encode()
+    until(lambda: any(removed in pod.logs() for pod in kubelet.pods.values()))
+    assert sorted(map(int, run(kubelet.pods[0], "walrusmq", "consume", "numbers").split())) == list(range(1, 101))
