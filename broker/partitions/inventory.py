@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from bisect import bisect_right
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
@@ -33,7 +35,7 @@ from walrusmq.segments.segment import place_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from walrusmq.broker.metadata.image import TopicImage
+    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.holder_changes import HolderChanges
     from walrusmq.broker.replication.copy_reads import CopyReads
@@ -297,8 +299,8 @@ class Inventory:
             elif current is not None:
                 is_known = current.segment.first_offset <= first_offset < current.segment.end_offset
             else:
-                was_compacted = config.compaction is not None and not notes.may_be_unknown
-                is_known = was_compacted or first_offset < partition.log_start_offset
+                has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, first_offset)
+                is_known = (has_left and not notes.may_be_unknown) or first_offset < partition.log_start_offset
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)
             elif current is not None and await self._is_needed(current, generation, size):
@@ -325,6 +327,13 @@ class Inventory:
                 await self._mending.adopt(current)
             return True
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
+
+
+def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:
+    """Whether the chain goes on where this segment began. A member that was down may still have batches of it."""
+    place = bisect_right(partition.sealed, segment_id, key=attrgetter("id"))
+    later = partition.sealed[place] if place < len(partition.sealed) else partition.open
+    return later.id > segment_id and later.first_offset == first_offset
 
 
 def _remove_companions(folder: PartitionFolder, segment_id: int) -> None:

@@ -78,7 +78,7 @@ def test_every_record_and_offset_survives_the_loss_of_each_disk_in_turn(tmp_path
         compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
         admin.create_topics([NewTopic("prices", 1, config=compacted)])["prices"].result()
         del admin
-        prices = Prices(bootstrap, "prices", log_level=2)
+        prices = Prices(bootstrap, "prices")
         with CheckedTraffic(bootstrap, "orders") as traffic:
             for number, node in nodes.nodes.items():
                 prices.send_until(lambda enough=prices.sent + 100: prices.acknowledged >= enough)

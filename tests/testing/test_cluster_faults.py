@@ -87,6 +87,26 @@ def test_clients_go_on_without_the_leader_the_coordinator_or_the_controller(
         cluster.wait_for_copies()
 
 
+def test_a_batch_that_only_a_killed_leader_has_is_removed_without_an_alarm(
+    walrus_cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    cluster = walrus_cluster
+    cluster.create_topic("orders")
+    leader = cluster.leader("orders")
+    producer = Producer({"bootstrap.servers": leader.bootstrap_servers, "acks": 0, **QUICK})
+    producer.list_topics("orders", PROCESS_PATIENCE_S)
+    folder = Path(leader._host.folder.name, "topics")
+    with cluster.isolate(leader):
+        producer.produce("orders", b"never acknowledged")
+        (log,) = cluster.wait_for(lambda: [each for each in folder.glob("*/*.log") if b"never" in each.read_bytes()])
+        leader.kill()
+    cluster.send("orders", b"acknowledged")
+    leader.restart()
+    cluster.wait_for(lambda: not log.exists())
+    assert [record.value for record in cluster.records("orders")] == [b"acknowledged"]
+    assert "set-aside" not in caplog.text
+
+
 def test_every_disk_can_be_lost_in_turn(walrus_cluster: Cluster, shop: Shop) -> None:
     addresses = walrus_cluster.bootstrap_servers
     for broker in walrus_cluster.brokers:
