@@ -18,7 +18,7 @@ from walrusmq.testing import Cluster
 def half_led() -> Iterator[tuple[str, int]]:
     """The address of a cluster, and which of the two partitions of ``halves`` still has a leader."""
     with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
-        cluster.create_topic("halves", partitions=2)
+        cluster.create_topic("halves", partitions=2, replication_factor=1)
         for partition in range(2):
             cluster.send("halves", f"in {partition}", partition=partition)
         alive, dead = cluster.brokers
@@ -93,7 +93,7 @@ def test_consume_as_a_group_fails_at_once_instead_of_waiting_for_the_leader(
 @pytest.mark.slow
 def test_consume_follows_a_partition_once_its_leader_is_back() -> None:
     with Cluster(nodes=2) as cluster:
-        cluster.create_topic("halves", partitions=2)
+        cluster.create_topic("halves", partitions=2, replication_factor=1)
         for partition in range(2):
             cluster.send("halves", str(partition), partition=partition)
         alive, dead = cluster.brokers
@@ -118,7 +118,7 @@ def test_consume_names_the_records_of_a_segment_whose_node_is_dead(
     with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
         alive, dead = cluster.brokers
         where = ["--bootstrap", alive.bootstrap_servers]
-        cluster.create_topic("chain", partitions=1)
+        cluster.create_topic("chain", partitions=1, replication_factor=1)
         for node, value in ((1, "before"), (2, "lost"), (1, "after")):
             assert main(["rollover", "chain", "--to", str(node), *where]) == 0
             assert main(["produce", "chain", value, *where]) == 0

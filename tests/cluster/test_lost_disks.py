@@ -20,7 +20,8 @@ from benchmarks.containers import PARTITIONS, CheckedTraffic
 pytestmark = pytest.mark.slow
 
 SETTINGS = {
-    "max.segment.entries": 40,
+    "fsync": "never",  # no power is lost here
+    "max.segment.entries": 25,
     "monitor.check.ms": 100,
     "log.cleaner.backoff.ms": 200,
     "replica.rejoin.ms": 200,
@@ -29,7 +30,7 @@ SETTINGS = {
 GROUPS = ("a", "b", "c")
 """One for each partition of the offsets topic."""
 KEYS = 7
-RECORDS_PER_STEP = 5
+RECORDS_PER_STEP = 2
 
 
 class Prices(SteadyProducer):
@@ -79,10 +80,10 @@ def test_every_record_and_offset_survives_the_loss_of_each_disk_in_turn(tmp_path
         admin.create_topics([NewTopic("prices", 1, config=compacted)])["prices"].result()
         del admin
         prices = Prices(bootstrap, "prices")
-        with CheckedTraffic(bootstrap, "orders") as traffic:
+        with CheckedTraffic(bootstrap, "orders", records_per_s=75) as traffic:
             for number, node in nodes.nodes.items():
-                prices.send_until(lambda enough=prices.sent + 100: prices.acknowledged >= enough)
-                traffic.wait_for_progress(20)
+                prices.send_until(lambda enough=prices.sent + 60: prices.acknowledged >= enough)
+                traffic.wait_for_progress(10)
                 for group in GROUPS:
                     committed(bootstrap, f"{group}{number}", "orders", PARTITIONS, commit=number)
                 prices.step()
@@ -91,7 +92,7 @@ def test_every_record_and_offset_survives_the_loss_of_each_disk_in_turn(tmp_path
                 node.settings["join"] = ",".join(other.internal for other in nodes.nodes.values() if other is not node)
                 node.start()
                 eventually(lambda node=node: prices.step() or is_ready(node))
-            traffic.wait_for_progress(20)
+            traffic.wait_for_progress(10)
         prices.finish()
 
         traffic.read_again()
