@@ -19,13 +19,15 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(400)]
 
 TOOLS = Client("Kafka's tools", lambda: "4.4.0", "kafka-tools", "tools")
 TOPICS, CONFIGS, GROUPS = "TopicCommand", "ConfigCommand", "consumer.group.ConsumerGroupCommand"
+REASSIGN, ELECT = "reassign.ReassignPartitionsCommand", "LeaderElectionCommand"
 PRODUCER, CONSUMER = "ConsoleProducer", "consumer.ConsoleConsumer"
+SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.rejoin.ms": 100}
 OFFSETS_FORMATTER = "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"
 
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    with cluster(tmp_path_factory.mktemp("cluster"), 3) as nodes:
+    with cluster(tmp_path_factory.mktemp("cluster"), 3, settings=SETTINGS) as nodes:
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         yield nodes
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
@@ -36,11 +38,12 @@ class Admin:
 
     def __init__(self, tools: KafkaTools, nodes: ClusterOfProcesses) -> None:
         self._tools = tools
-        self._addresses = [node.bootstrap for node in nodes.nodes.values()]
+        self._nodes = nodes
         self._runs = count()
 
     def _reported(self, tool: str, arguments: tuple[str, ...]) -> list[str]:
-        told = ["--bootstrap-server", self._addresses[next(self._runs) % len(self._addresses)]]
+        addresses = [node.bootstrap for node in self._nodes.nodes.values() if node.is_up]
+        told = ["--bootstrap-server", addresses[next(self._runs) % len(addresses)]]
         return [*arguments, *told] if tool == "ClusterTool" else [*told, *arguments]
 
     def __call__(self, tool: str, *arguments: str, reads: str = "") -> str:
@@ -73,8 +76,8 @@ def test_topics_are_created_described_grown_and_deleted(admin: Admin) -> None:
     admin(TOPICS, "--create", "--topic", "made", "--partitions", "3", "--config", "retention.ms=7000000")
     assert "made" in admin(TOPICS, "--list").split()
     described = admin(TOPICS, "--describe", "--topic", "made")
-    assert "PartitionCount: 3\tReplicationFactor: 1\tConfigs: retention.ms=7000000" in described
-    assert sorted(re.findall(r"Leader: (\d)\tReplicas: \1\tIsr: \1", described)) == ["1", "2", "3"]
+    assert "PartitionCount: 3\tReplicationFactor: 3\tConfigs: retention.ms=7000000" in described
+    assert sorted(re.findall(r"Leader: (\d)\tReplicas: \1,\d,\d\tIsr: \1,\d,\d", described)) == ["1", "2", "3"]
     admin(TOPICS, "--alter", "--topic", "made", "--partitions", "5")
     assert "PartitionCount: 5" in admin(TOPICS, "--describe", "--topic", "made")
     assert admin(TOPICS, "--describe", "--unavailable-partitions") == ""
@@ -162,11 +165,10 @@ def test_offsets_sizes_and_deleted_records(admin: Admin, tmp_path: Path) -> None
     assert f"cut:0:{ends[0]}" in admin("GetOffsetShell", "--topic", "cut", "--time", "earliest")
     sizes = json.loads(admin("LogDirsCommand", "--describe", "--topic-list", "cut").splitlines()[-1])
     assert [broker["broker"] for broker in sizes["brokers"]] == [1, 2, 3]
-    told = {
-        each["partition"]: each["size"] for broker in sizes["brokers"] for each in broker["logDirs"][0]["partitions"]
-    }
-    assert told.keys() == {"cut-0", "cut-1"}
-    assert told["cut-1"] > ends[1] * 50
+    for broker in sizes["brokers"]:
+        told = {each["partition"]: each["size"] for each in broker["logDirs"][0]["partitions"]}
+        assert told.keys() == {"cut-0", "cut-1"}
+        assert told["cut-1"] >= ends[1] * 50
 
 
 def test_the_cluster_and_its_quorum_are_described_through_every_node(admin: Admin, nodes: ClusterOfProcesses) -> None:
@@ -192,21 +194,69 @@ def test_unsupported_features_are_reported_as_kafka_reports_them(admin: Admin) -
     assert "No Authorizer is configured" in admin.refused("AclCommand", "--list")
     for entity in ("users", "clients", "ips", "client-metrics"):
         assert "--describe" not in admin(CONFIGS, "--describe", "--entity-type", entity)
-    assert "No partition reassignments found." in admin("reassign.ReassignPartitionsCommand", "--list")
     for tool, *arguments in (
         ("TransactionsCommand", "list"),
         ("FeatureCommand", "upgrade", "--feature", "metadata.version=99"),
-        ("LeaderElectionCommand", "--election-type", "preferred", "--all-topic-partitions"),
     ):
         assert "does not support" in admin.refused(tool, *arguments)
     assert re.search(r"metadata.version\s.*FinalizedVersionLevel: 4.4", admin("FeatureCommand", "describe"))
 
 
+def plan_file(folder: Path, topic: str, *replicas: list[int]) -> tuple[str, str]:
+    partitions = [{"topic": topic, "partition": index, "replicas": each} for index, each in enumerate(replicas)]
+    (folder / "plan.json").write_text(json.dumps({"version": 1, "partitions": partitions}))
+    return "--reassignment-json-file", str(folder / "plan.json")
+
+
 def test_partitions_are_reassigned_to_another_node(admin: Admin, nodes: ClusterOfProcesses, tmp_path: Path) -> None:
-    admin(TOPICS, "--create", "--topic", "moved", "--partitions", "3")
-    partitions = [{"topic": "moved", "partition": index, "replicas": [2]} for index in range(3)]
-    (tmp_path / "plan.json").write_text(json.dumps({"version": 1, "partitions": partitions}))
-    plan = ("--reassignment-json-file", str(tmp_path / "plan.json"))
-    assert "Successfully started" in admin("reassign.ReassignPartitionsCommand", *plan, "--execute")
-    assert admin("reassign.ReassignPartitionsCommand", *plan, "--verify").count("is completed") == 3
+    admin(TOPICS, "--create", "--topic", "moved", "--partitions", "3", "--replication-factor", "1")
+    plan = plan_file(tmp_path, "moved", [2], [2], [2])
+    assert "Successfully started" in admin(REASSIGN, *plan, "--execute")
+    assert admin(REASSIGN, *plan, "--verify").count("is completed") == 3
     assert {each.leader for each in nodes.metadata(3).topics["moved"].partitions.values()} == {2}
+
+
+def test_a_generated_plan_is_executed_with_a_throttle(admin: Admin, tmp_path: Path) -> None:
+    admin(TOPICS, "--create", "--topic", "planned", "--partitions", "3", "--replication-factor", "2")
+    admin(
+        "ProducerPerformance", "--topic", "planned", "--num-records", "900", "--record-size", "99", "--throughput", "-1"
+    )
+    (tmp_path / "topics.json").write_text(json.dumps({"version": 1, "topics": [{"topic": "planned"}]}))
+    generated = admin(
+        REASSIGN, "--generate", "--topics-to-move-json-file", str(tmp_path / "topics.json"), "--broker-list", "2,3"
+    )
+    plan = plan_file(tmp_path, "planned")
+    Path(plan[1]).write_text(generated.splitlines()[-1])
+    assert "Successfully started" in admin(REASSIGN, *plan, "--execute", "--throttle", "5000000")
+    eventually(lambda: "No partition reassignments found." in admin(REASSIGN, "--list"))
+    verified = admin(REASSIGN, *plan, "--verify")
+    assert (verified.count("is completed"), "Clearing broker-level throttles" in verified) == (3, True)
+
+
+def test_a_dead_node_shows_in_the_filters_and_leads_again_after_an_election(
+    admin: Admin, nodes: ClusterOfProcesses, tmp_path: Path
+) -> None:
+    def found(which: str) -> set[str]:
+        return set(re.findall(r"Topic: (\w+)", admin(TOPICS, "--describe", "--topic", "usual|strict|pair", which)))
+
+    admin(TOPICS, "--create", "--topic", "usual", "--replica-assignment", "3:1:2")
+    admin(TOPICS, "--create", "--topic", "strict", "--replica-assignment", "1:2:3", "--config", "min.insync.replicas=3")
+    admin(TOPICS, "--create", "--topic", "pair", "--replica-assignment", "1:2")
+    assert found("--under-replicated-partitions") == found("--under-min-isr-partitions") == set()
+    admin(CONFIGS, "--alter", "--entity-type", "brokers", "--entity-name", "3", "--add-config", "node.draining=true")
+    plan = plan_file(tmp_path, "pair", [1, 3])  # a draining node takes nothing, so this stays in progress
+    assert "Successfully started" in admin(REASSIGN, *plan, "--execute")
+    assert "pair-0: replicas: 1,3,2. adding: 3. removing: 2." in admin(REASSIGN, "--list")
+    assert "still in progress" in admin(REASSIGN, *plan, "--verify")
+    assert "Successfully cancelled" in admin(REASSIGN, *plan, "--cancel")
+    assert "No partition reassignments found." in admin(REASSIGN, "--list")
+    nodes.nodes[3].kill()
+    eventually(lambda: found("--under-replicated-partitions") == {"usual", "strict"})
+    assert (found("--under-min-isr-partitions"), found("--at-min-isr-partitions")) == ({"strict"}, {"usual"})
+    usual = ("--topic", "usual", "--partition", "0", "--election-type")
+    assert "PreferredLeaderNotAvailable" in admin.refused(ELECT, *usual, "preferred")
+    assert "Valid replica already elected" in admin(ELECT, *usual, "unclean")
+    nodes.nodes[3].start()
+    eventually(lambda: not admin(TOPICS, "--describe", "--under-replicated-partitions"))
+    assert "usual-0" in admin(ELECT, "--election-type", "preferred", "--all-topic-partitions")
+    assert nodes.metadata(1).topics["usual"].partitions[0].leader == 3

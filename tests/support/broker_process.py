@@ -138,6 +138,10 @@ class BrokerProcess:
             return {}
         return dict(json.loads(text)) if text.endswith(("}", "}\n")) else {}
 
+    def upgrade(self) -> None:
+        """Run this version from the next start on."""
+        self._command = installed_command()
+
     def move(self) -> None:
         """Use a different internal address from the next start on."""
         self._addresses["internal_listen"] = free_address()

@@ -1,0 +1,64 @@
+"""A cluster of the last release without copies is upgraded node by node, under load."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from support.clusters import cluster
+from support.make_released_folders import install
+from support.stock_traffic import PARTITIONS, stock_traffic
+from support.waiting import eventually
+
+from walrusmq.blocking import Admin
+from walrusmq.cli import main
+from walrusmq.client.errors import BrokerError
+
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(400)]
+
+RELEASE = "58bf5af"
+OFFSETS = "__consumer_offsets"
+
+
+def copies(admin: Admin, topic: str) -> set[int]:
+    return {len(segment.nodes) for segment in admin.describe_segments(topic) if segment.size_bytes}
+
+
+def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_copies(tmp_path: Path) -> None:
+    if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False, capture_output=True).returncode:
+        pytest.skip("this clone doesn't have the release's commit")
+    old = [str(install(RELEASE, tmp_path).with_name("walrusmq"))]
+    with cluster(tmp_path, 3, old, {"offsets.topic.num.partitions": 3}) as nodes, Admin(nodes.bootstrap) as admin:
+
+        def run_old(*words: str) -> str:
+            done = subprocess.run([*old, *words, "-b", nodes.bootstrap], check=False, capture_output=True, text=True)
+            assert done.returncode == 0, done.stderr
+            return done.stdout
+
+        eventually(lambda: len(nodes.voters(1)) == 3)
+        admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
+        admin.reset_group("idle", "earliest", "t")
+        idle = admin.group_offsets("idle")
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t") as traffic:
+            for node in nodes.nodes.values():
+                traffic.goes_on()
+                with pytest.raises(BrokerError, match=r"feature level|before replication"):
+                    admin.alter_replicas("t", 3)
+                assert node.stop() == 0
+                node.upgrade()
+                node.start()
+            eventually(lambda: copies(admin, OFFSETS) == {3}, 60)
+            assert copies(admin, "t") == {1}
+            assert main(["topics", "alter", "--all", "--replicas", "auto", "-b", nodes.bootstrap]) == 0
+            eventually(lambda: copies(admin, "t") == {3}, 60)
+
+            assert "node 2 leads" in run_old("rollover", "t", "--to", "2")
+            assert "node 2 leads nothing" in run_old("node", "drain", "2")
+            eventually(lambda: copies(admin, "t") == {3})
+            nodes.nodes[1].kill()
+            traffic.goes_on()
+        assert admin.group_offsets("idle") == idle
+        stored = run_old("consume", "t").split()
+        assert sorted(map(int, stored)) == sorted(traffic.acknowledged)
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
