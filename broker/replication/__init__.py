@@ -1,4 +1,4 @@
-"""Moves the bytes of segments between nodes. ``partitions`` decides what goes where.
+"""Moves the bytes of segments between nodes. The layer above decides what goes where.
 
 - An open segment: its leader's ``stream`` sends each batch to the ``followers``, and keeps their ``progress``.
   ``rejoins`` says when a node that has failed is tried again.
