@@ -178,9 +178,10 @@ class SegmentStore:
         log = self.shared.make_log(folder, open_segment)
         producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
         offered = self._offers.open(key, folder, open_segment)
-        if self.is_restored and offered is None:
+        is_restored = self.is_restored and offered is None
+        if is_restored or open_segment.first_offset > (sealed[-1].end_offset if sealed else log_start_offset):
             producers.restored_offset = open_segment.first_offset
-        elif is_taken_over(sealed, open_segment):
+        if not is_restored and is_taken_over(sealed, open_segment):
             producers.await_hand_over(self.shared.clock.now_ms())
         point = self._clean_points.pop(key, None)
         point = offered or point

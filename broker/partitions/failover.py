@@ -175,7 +175,7 @@ class Failover:
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
         next_first_offset = sealed.end_offset
         if end.may_lack_records:
-            snapshot, next_first_offset = [], offset_beyond(sealed.end_offset, now_ms())
+            next_first_offset = offset_beyond(sealed.end_offset, now_ms())
         leaders = sorted(
             dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
         )

@@ -163,6 +163,23 @@ async def test_an_unclean_election_goes_on_without_reusing_offsets(
         assert "t-0 may have lost records from offset 0 on" in caplog.text
 
 
+async def test_after_a_gap_a_producer_may_repeat_what_is_left_and_skip_what_is_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("walrusmq.segments.log.producers.HAND_OVER_MS", 0)
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1, unclean_leader_election_enable="true")
+        await nodes.put(b"left", producer=Producer(7, 0, 0))
+        await nodes.kill(1, 2, 3)
+        for node_id in (1, 3):
+            (tmp_path / str(node_id) / "topics" / "run").unlink()
+            nodes.disks[node_id] = CrashDisk(tmp_path / str(node_id))
+        await nodes.start(1, 3)
+        await nodes.has_members(1, 3)
+        assert await nodes.put(b"left", producer=Producer(7, 0, 0)) == 0
+        assert await nodes.put(b"later", producer=Producer(7, 0, 5)) > 1
+
+
 async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path: Path) -> None:
     async with copied_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
