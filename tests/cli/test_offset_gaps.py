@@ -12,7 +12,7 @@ from support.embedded import running_node
 from walrusmq.cli import main
 from walrusmq.client import Consumer
 from walrusmq.testing.contents import Span
-from walrusmq.testing.records import spans_of
+from walrusmq.testing.records import span_of
 
 
 @pytest.mark.parametrize("new", ["", "de"])
@@ -43,7 +43,7 @@ async def test_only_records_are_counted_and_readers_end(tmp_path, capsys, new):
         assert 'walrus_consumergroup_lag_seconds{consumergroup="done"' in metrics
         assert re.findall(r'"value": ?"(.)"', await asyncio.to_thread(page, "/records?topic=t")) == values[::-1]
         end = node.led.by_name["t"][0].high_watermark
-        assert [*(await spans_of(node.services)).values()] == [Span(0, end, [(3, end - len(new))])]
+        assert await span_of(node.services, node.led.by_name["t"][0]) == Span(0, end, [(3, end - len(new))])
 
         assert (await said("consume", "t")).split() == values
         assert (await said("consume", "t", "--last", "3")).split() == values[-3:]

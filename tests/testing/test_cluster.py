@@ -7,7 +7,7 @@ from confluent_kafka import Consumer, Producer
 from support.broker_process import free_port
 from support.waiting import PROCESS_PATIENCE_S
 
-from walrusmq.testing import Cluster
+from walrusmq.testing import Broker, Cluster
 
 pytestmark = pytest.mark.slow
 
@@ -49,6 +49,30 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
         consumer.close()
         assert cluster.wait_for(lambda: cluster.groups["billing"].state == "Empty")
         assert cluster.lag("billing") == 0
+
+
+def test_records_are_found_on_a_node_that_has_joined_from_outside() -> None:
+    with Cluster(nodes=1) as cluster, Broker(join=cluster.brokers[0].internal_address) as guest:
+        cluster.create_topic("orders", partitions=PARTITIONS, replication_factor=1)
+        produce(cluster, "1")
+        cluster.send("orders", b"2")
+        assert guest.records("orders")
+        assert cluster.summary() == "topics and records: orders (4); groups: none"
+        assert len(cluster.records("orders")) == 4
+        with pytest.raises(RuntimeError, match="node 2 has joined from outside"):
+            cluster.leader("orders")
+
+
+def test_the_others_go_on_after_a_node_is_stopped_for_good() -> None:
+    with Cluster(nodes=3) as cluster:
+        cluster.send("orders", b"1")
+        gone = cluster.leader("orders")
+        gone.stop()
+        cluster.send("orders", b"2")
+        assert len(cluster.bootstrap_servers.split(",")) == 2
+        assert [record.value for record in cluster.records("orders")] == [b"1", b"2"]
+        with pytest.raises(RuntimeError, match="isn't running"):
+            gone.restart()
 
 
 def test_ports_are_honoured() -> None:

@@ -12,16 +12,18 @@ from typing import Any, TypeVar
 
 from walrusmq.broker.node import Node
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.broker_thread import BrokerThread, Forked
 from walrusmq.testing.clock import Clock
-from walrusmq.testing.contents import POLL_S
+from walrusmq.testing.contents import POLL_S, Group, Span
 from walrusmq.testing.controls import FAILOVER_TIMEOUT_S, Controls, Undo, Wanted, named, of_group, of_topic
 from walrusmq.testing.copies import shortages
 from walrusmq.testing.host import Host
 from walrusmq.testing.logs import without_logs
 from walrusmq.testing.network import Link, Network, at_once
+from walrusmq.testing.wire import OverTheWire
 
 __tracebackhide__ = True
 
@@ -121,12 +123,36 @@ class Cluster(Controls):
             stack.callback(self._thread.stop)
             self.brokers, self._hosts, self._network = brokers, network.hosts, network
             stack.callback(self._forget)
-            self.wait_for_copies()
+            if not network.guests():
+                self.wait_for_copies()
             self._stack = stack.pop_all()
 
     def stop(self) -> None:
         """Stop all nodes, and remove their data."""
         self._stack.close()
+
+    def create_topic(
+        self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
+    ) -> None:
+        """See `Broker.create_topic`."""
+        create = wire.create_topic if (wire := self._wire()) else super().create_topic
+        create(name, partitions=partitions, replication_factor=replication_factor, **configs)
+
+    def records(self, topic: str) -> list[Record]:
+        """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist."""
+        return wire.records(topic) if (wire := self._wire()) else super().records(topic)
+
+    @property
+    def groups(self) -> dict[str, Group]:
+        """The consumer groups by name, with their members and offsets."""
+        return wire.groups if (wire := self._wire()) else super().groups
+
+    def _spans(self) -> dict[TopicPartition, Span]:
+        return wire._spans() if (wire := self._wire()) else super()._spans()
+
+    def _wire(self) -> OverTheWire | None:
+        """A view through the protocol, if some node isn't one of ``brokers``."""
+        return OverTheWire(_addresses(self._serving()), self._thread) if self._network.guests() else None
 
     def leader(self, topic: str, partition: int = 0) -> Broker:
         """The node that leads a partition now. Raises LookupError if there is no such partition."""
@@ -194,7 +220,7 @@ class Cluster(Controls):
 
         async def find(controller: Node) -> list[str]:
             incarnations = {node.node_id: node.me.incarnation for node in serving}
-            return list(islice(shortages(controller, incarnations, known), SHOWN_SHORTAGES))
+            return list(islice(shortages(controller.services, incarnations, known), SHOWN_SHORTAGES))
 
         return self._ask(find)
 
@@ -247,6 +273,8 @@ class Cluster(Controls):
         return serving
 
     def _controller(self) -> Host:
+        if guests := self._network.guests():
+            raise RuntimeError(f"this call needs all nodes in brokers, but node {min(guests)} has joined from outside")
         ends_s = perf_counter() + FAILOVER_TIMEOUT_S
         while perf_counter() < ends_s:
             for host in self._serving():
@@ -262,7 +290,8 @@ class Cluster(Controls):
         return self._check_is_running().run(work())
 
     def _servers_for(self, topic: str) -> str:
-        self._wait_for_leaders(of_topic(topic))
+        if not self._network.guests():
+            self._wait_for_leaders(of_topic(topic))
         return _addresses(self._serving())
 
     def _leaders(self, wanted: Wanted) -> Mapping[TopicPartition, Host | None]:

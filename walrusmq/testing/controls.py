@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 
 from walrusmq.broker.groups.offsets import partition_for
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal
 from walrusmq.broker.node import Node
@@ -37,7 +38,7 @@ FAILOVER_TIMEOUT_S = 30.0
 
 Wanted = Callable[[TopicImage, int], bool]
 """Chooses partitions, by their topic and index."""
-Question = Callable[[Node, Partition], Awaitable[T]]
+Question = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
@@ -167,11 +168,11 @@ class Controls(Contents):
 
         >>> broker.expire_session(broker.groups["billing"].members[0])
         """
-        self._ask_coordinator(member.group, lambda node, _: expire_session(node.services, member))
+        self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))
 
     def rebalance(self, group: str) -> None:
         """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
-        self._ask_coordinator(group, lambda node, _: rebalance(node.services, group))
+        self._ask_coordinator(group, lambda node, _: rebalance(node, group))
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""
@@ -210,8 +211,8 @@ class Controls(Contents):
     def _wait_for_leaders(self, wanted: Wanted) -> dict[TopicPartition, int]:
         """Wait until these partitions have leaders that serve, and return the leaders' node ids."""
 
-        async def own_id(node: Node, _: Partition) -> int:
-            return node.node_id
+        async def own_id(node: Services, _: Partition) -> int:
+            return node.me.node_id
 
         return self._ask_leaders(own_id, wanted)
 
@@ -275,7 +276,7 @@ async def _answers(question: Question[T], partitions: Sequence[TopicPartition], 
     for where in partitions:
         if (partition := node.led.get(*where)) is not None:
             try:
-                answers[where] = await question(node, partition)
+                answers[where] = await question(node.services, partition)
             except (NotLeaderOrFollower, NotCoordinator, CoordinatorLoadInProgress):
                 continue  # the caller asks again
     return answers

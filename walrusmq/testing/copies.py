@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Set
 
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.members import possible_copies
-from walrusmq.broker.node import Node
 
 __tracebackhide__ = True
 
@@ -13,7 +13,7 @@ FEWEST_SAFE_VOTERS = 3
 """With fewer, the loss of one can stop the cluster."""
 
 
-def shortages(controller: Node, serving: Mapping[int, int], known: Set[int | None]) -> Iterator[str]:
+def shortages(controller: Services, serving: Mapping[int, int], known: Set[int | None]) -> Iterator[str]:
     """Each segment that lacks a copy, and each change of members that isn't finished.
 
     ``serving`` has the incarnation of each node that works, by id: the controller may not have noticed a fault yet.
@@ -28,7 +28,7 @@ def shortages(controller: Node, serving: Mapping[int, int], known: Set[int | Non
             if (count := len(working.intersection(members))) < wanted:
                 yield f"segment {segment_id} of {topic.name}/{index} has {count} of {wanted} copies"
     yield from (f"node {each} hasn't registered yet" for each in sorted(serving.keys() - working))
-    core = controller.log.core
+    core = controller.proposer.log.core
     voters, listed = core.configuration.voters, {member.node_id for member in core.configuration.members}
     replaced = [each for each in sorted(listed | image.nodes.keys()) if each not in known]
     yield from (f"node {each} is still being replaced" for each in replaced)

@@ -12,17 +12,16 @@ from walrusmq.testing.contents import Group, Member, no_group
 if TYPE_CHECKING:
     from walrusmq.broker.groups.group import Group as CoordinatedGroup
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.broker.node import Node
     from walrusmq.segments.partition import Partition
 
 __tracebackhide__ = True
 
 
-async def groups_in(node: Node, partition: Partition) -> list[Group]:
+async def groups_in(node: Services, partition: Partition) -> list[Group]:
     """The groups in a partition of the offsets topic."""
     found = []
     for group in _stored_in(node, partition):
-        committed = node.coordinator.committed.of(group.group_id)
+        committed = node.groups().committed.of(group.group_id)
         described = Group(
             name=group.group_id,
             state=group.state.value,
@@ -56,18 +55,18 @@ async def rebalance(node: Services, name: str) -> None:
     node.groups().act(group)
 
 
-async def delete_groups(node: Node, partition: Partition) -> None:
+async def delete_groups(node: Services, partition: Partition) -> None:
     """Delete the groups in a partition. Members that are still there join again, and find nothing committed."""
-    coordinator = node.coordinator
+    coordinator = node.groups()
     for group in _stored_in(node, partition):
         group.leave([(member_id, None) for member_id in group.members], coordinator.now_ms())
         coordinator.act(group)
         await coordinator.delete(group.group_id)
 
 
-def _stored_in(node: Node, partition: Partition) -> list[CoordinatedGroup]:
+def _stored_in(node: Services, partition: Partition) -> list[CoordinatedGroup]:
     count = len(node.image.topics[partition.topic_id].partitions)
-    return [each for each in node.coordinator.groups() if partition_for(each.group_id, count) == partition.index]
+    return [each for each in node.groups().groups() if partition_for(each.group_id, count) == partition.index]
 
 
 def _coordinated(node: Services, name: str) -> CoordinatedGroup:

@@ -52,6 +52,8 @@ class Host:
         """The node, once it has started and until it ends."""
         self.last_node: Node | None = None
         """The last node that has run on this disk."""
+        self.used_ids: set[int] = set()
+        """The ids of all nodes that have run here."""
         self.addresses: dict[str, str] = {}
         """The addresses of its listeners. A restart reuses them."""
         self._ending: Node | None = None
@@ -190,6 +192,7 @@ class Host:
             "listen": "{}:{}".format(*node.listen_address),
             "internal.listen": "{}:{}".format(*node.internal_address),
         }
+        self.used_ids.add(node.node_id)
         self.node = self.last_node = node
 
     def _found(self, settings: Settings) -> None:

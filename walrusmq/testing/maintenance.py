@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
 from walrusmq.segments.partition import Partition
 
@@ -20,13 +19,13 @@ async def roll_over(node: Services, topic: str) -> None:
     await node.proposer.others_have_applied()
 
 
-async def seal_keyed(node: Node, partition: Partition) -> None:
+async def seal_keyed(node: Services, partition: Partition) -> None:
     """Seal the records of a compacted partition, because only sealed segments are compacted."""
     if partition.config.needs_keys:
         await _seal_records(node, partition)
 
 
-async def check_is_gathered(node: Node, partition: Partition) -> None:
+async def check_is_gathered(node: Services, partition: Partition) -> None:
     """Raise NotLeaderOrFollower while the leader of a compacted partition still fetches segments from other nodes."""
     if partition.config.needs_keys and any(
         each.size_bytes and not node.store.holds(each) for each in partition.chain.sealed
@@ -34,14 +33,14 @@ async def check_is_gathered(node: Node, partition: Partition) -> None:
         raise NotLeaderOrFollower(f"some segments of {partition} aren't here yet")
 
 
-async def seal_expired(node: Node, partition: Partition) -> None:
+async def seal_expired(node: Services, partition: Partition) -> None:
     """Seal the records that exceed their topic's retention time, because only sealed segments are removed."""
     retention_ms = partition.config.retention_ms
     if retention_ms >= 0 and partition.is_open_past(node.clock.now_ms() - retention_ms):
         await _seal_records(node, partition)
 
 
-async def _seal_records(node: Node, partition: Partition) -> None:
+async def _seal_records(node: Services, partition: Partition) -> None:
     if partition.log_end_offset > partition.log.segment.first_offset:
-        await node.services.requested_rollovers.roll_over(partition.topic_id, partition.index)
+        await node.requested_rollovers.roll_over(partition.topic_id, partition.index)
         await node.proposer.others_have_applied()

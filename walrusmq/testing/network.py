@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 
+from walrusmq.consensus.raft.configuration import Configuration
 from walrusmq.testing.disk import KILLED
 from walrusmq.testing.host import Host
 from walrusmq.testing.logs import without_logs
@@ -46,15 +47,27 @@ class Network:
 
     def has_majority(self, host: Host) -> bool:
         """Whether the host reaches a majority of the voters, directly or through others."""
-        nodes = [node for each in self.hosts if (node := each.last_node) is not None]
-        if len(self.hosts) == 1 or not nodes:
+        if len(self.hosts) == 1 or (members := self._members()) is None:
             return True
-        voters = max(nodes, key=lambda node: node.image.applied_index).log.core.configuration.voters
         reached = [host]
         for near in reached:
             others = (each for each in self.hosts if each.is_awake and each not in reached)
             reached += [each for each in others if {near, each} not in self.cut_links]
-        return 2 * sum(each.node_id in voters for each in reached) > len(voters)
+        present = {each.node_id for each in reached} | self.guests()
+        return 2 * len(members.voters & present) > len(members.voters)
+
+    def guests(self) -> set[int]:
+        """The ids of the nodes that have joined from elsewhere. They are assumed to work."""
+        if (members := self._members()) is None:
+            return set()
+        ours = {host.addresses.get("internal.listen") for host in self.hosts}
+        elsewhere = {each.node_id for each in members.members if f"{each.host}:{each.port}" not in ours}
+        return elsewhere.difference(*(host.used_ids for host in self.hosts))
+
+    def _members(self) -> Configuration | None:
+        """The members of the metadata log, according to the node that knows most."""
+        nodes = [node for host in self.hosts if (node := host.last_node) is not None]
+        return max(nodes, key=lambda node: node.image.applied_index).log.core.configuration if nodes else None
 
     def serving(self) -> list[Host]:
         """The hosts whose nodes can serve clients. This waits for those that start."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 
-from walrusmq.broker.node import Node
+from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.overview.segment_map import gaps_of
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import NotLeaderOrFollower
@@ -22,7 +22,7 @@ RETRY_S = 0.002
 """The retry interval while a segment's index is being built, or another node is asked."""
 
 
-async def span_of(node: Node, partition: Partition) -> Span:
+async def span_of(node: Services, partition: Partition) -> Span:
     """Where a partition begins and ends."""
     gaps = gaps_of(node.image.partition(partition.topic_id, partition.index))
     return Span(partition.log_start_offset, partition.high_watermark, gaps)

@@ -20,46 +20,12 @@ __tracebackhide__ = True
 T = TypeVar("T")
 
 
-class ExistingBroker(Contents):
-    """An existing broker, such as Apache Kafka. Topics and groups that a test creates are deleted afterwards.
+class OverTheWire(Contents):
+    """Uses a client in a separate thread, so that it also works while an event loop is running."""
 
-    It doesn't support faults, so tests that use them are skipped. Its client has a thread, so that it also works
-    while an event loop is running.
-    """
-
-    def __init__(self, bootstrap_servers: str) -> None:
-        self._bootstrap_servers = plain_addresses(bootstrap_servers)
-        self._thread: BrokerThread | None = None
-        self._topics: set[str] = set()
-        self._groups: set[str] = set()
-
-    def __enter__(self) -> ExistingBroker:
-        self._thread = BrokerThread("walrusmq-client")
-        self._thread.start()
-        try:
-            self._topics, self._groups = self._ask(_names)
-        except BaseException:
-            self._thread.stop()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        assert self._thread is not None, "entered first"
-        try:
-            if not self._thread.is_forked:
-                self._ask(self._clean_up)
-        finally:
-            self._thread.stop()
-            self._thread = None
-
-    def __getattr__(self, name: str) -> Any:
-        from unittest import SkipTest
-
-        from walrusmq.testing.broker import Broker
-
-        if hasattr(Broker, name):
-            raise SkipTest(f"{name} needs a broker of the test's own, not the one at {self._bootstrap_servers}")
-        raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+    def __init__(self, bootstrap_servers: str, thread: BrokerThread | None = None) -> None:
+        self._bootstrap_servers = bootstrap_servers
+        self._thread = thread
 
     @property
     def bootstrap_servers(self) -> str:
@@ -121,6 +87,46 @@ class ExistingBroker(Contents):
         if self._thread is None:
             raise RuntimeError("this isn't running: use it in a with block, or call start() first")
         return self._thread.run(work())
+
+
+class ExistingBroker(OverTheWire):
+    """An existing broker, such as Apache Kafka. Topics and groups that a test creates are deleted afterwards.
+
+    It doesn't support faults, so tests that use them are skipped.
+    """
+
+    def __init__(self, bootstrap_servers: str) -> None:
+        super().__init__(plain_addresses(bootstrap_servers))
+        self._topics: set[str] = set()
+        self._groups: set[str] = set()
+
+    def __enter__(self) -> ExistingBroker:
+        self._thread = BrokerThread("walrusmq-client")
+        self._thread.start()
+        try:
+            self._topics, self._groups = self._ask(_names)
+        except BaseException:
+            self._thread.stop()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        assert self._thread is not None, "entered first"
+        try:
+            if not self._thread.is_forked:
+                self._ask(self._clean_up)
+        finally:
+            self._thread.stop()
+            self._thread = None
+
+    def __getattr__(self, name: str) -> Any:
+        from unittest import SkipTest
+
+        from walrusmq.testing.broker import Broker
+
+        if hasattr(Broker, name):
+            raise SkipTest(f"{name} needs a broker of the test's own, not the one at {self._bootstrap_servers}")
+        raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
 
     async def _clean_up(self, admin: Admin) -> None:
         topics, groups = await _names(admin)

@@ -15,7 +15,7 @@ from support.waiting import until
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
 from walrusmq.segments.partition import Partition
-from walrusmq.testing.maintenance import apply_retention, roll_over
+from walrusmq.testing.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000
 
@@ -47,7 +47,9 @@ def age(path, days=30):
 
 
 async def start_after_retention(node, topic="t"):
-    await apply_retention(node.services, node.partitions.retention)
+    for each in node.led:
+        await seal_expired(node.services, each)
+    await node.partitions.retention.apply()
     return node.image.topics_by_name[topic].partitions[0].log_start_offset
 
 
