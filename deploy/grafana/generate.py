@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from panels import BY_NODE, NODES, bars, board, graph, number, one_of, some_of, stack, timeline
+from panels import BY_NODE, NODES, Panel, bars, board, graph, number, one_of, some_of, stack, timeline
 
 FOLDER = Path(__file__).with_name("dashboards")
 
@@ -24,6 +24,13 @@ IN_TOPIC = "{{consumergroup}} in {{topic}}"
 PHASES = {"handling": "blue", "waiting": "yellow", "disk": "purple", "sending": "green"}
 SEVERITIES = {1: ("info", "yellow"), 2: ("warning", "orange"), 3: ("critical", "red")}
 SEGMENT_STATES = {"open": "green", "sealed": "blue", "unavailable": "red"}
+SHORTAGES = {
+    "partitions without a leader": ("walrus_partitions_without_leader", "red"),
+    "partitions under min ISR": ("walrus_partitions_under_min_isr", "orange"),
+    "under-replicated partitions": ("walrus_partitions_under_replicated", "yellow"),
+    "unreadable segments": ("walrus_sealed_segments_unreadable", "purple"),
+    "under-replicated segments": ("walrus_sealed_segments_under_replicated", "blue"),
+}
 #: Graphs of topics and groups show the largest ones.
 TOP = 15
 
@@ -72,12 +79,63 @@ def by_node(query: str) -> dict[str, str]:
     return {BY_NODE: _sum(f"({query}) * on (instance) group_left (node_id) {of('walrus_node_info', ALL)}", "node_id")}
 
 
+def in_cluster(metric: str) -> str:
+    """A count that every node makes for the whole cluster."""
+    return f"max({of(metric, ALL)})"
+
+
 def disk_used(matcher: str) -> str:
     return f"1 - {of('walrus_disk_free_bytes', matcher)} / {of('walrus_disk_size_bytes', matcher)}"
 
 
 def _sum(query: str, by: str) -> str:
     return f"sum by ({by}) ({query})" if by else f"sum({query})"
+
+
+def copies() -> tuple[list[Panel], list[Panel]]:
+    """Two rows: what lacks copies, and how they are made."""
+    lag = of("walrus_follower_lag_seconds", ALL)
+    return [
+        graph(
+            "Missing copies",
+            "Stop no node while any are missing. `walrusmq doctor` says what to do.",
+            {name: in_cluster(metric) for name, (metric, _) in SHORTAGES.items()},
+            colours={name: colour for name, (_, colour) in SHORTAGES.items()},
+        ),
+        graph(
+            "Bytes to repair",
+            "The size of the copies that sealed segments lack.",
+            {"to copy": in_cluster("walrus_repair_backlog_bytes")},
+            "decbytes",
+        ),
+    ], [
+        graph(
+            "Copying",
+            "Leaders stream to followers, repair copies sealed segments, and the scrubber rereads them.",
+            {
+                "to followers": rate("walrus_replicated_bytes_total", ALL),
+                "repair": rate("walrus_repaired_bytes_total", ALL),
+                "scrubber": rate("walrus_scrubbed_bytes_total", ALL),
+            },
+            "Bps",
+        ),
+        graph(
+            "Follower lag",
+            "Producers wait for the slowest follower, until it is dropped after replica.lag.time.max.ms.",
+            {BY_NODE: f'max by (node_id) (label_join({lag}, "node_id", "", "follower"))'},
+            "s",
+        ),
+        graph(
+            "Failures per minute",
+            "Partitions that lost their leader or a follower, and copies that were found damaged.",
+            {
+                "failovers": per_minute("walrus_segment_rollovers_total", ALL, 'reason="leader_lost"'),
+                "followers lost": per_minute("walrus_segment_rollovers_total", ALL, 'reason="replica_lost"'),
+                "damaged copies": per_minute("walrus_damaged_copies_total", ALL),
+            },
+            colours={"failovers": "orange", "followers lost": "yellow", "damaged copies": "red"},
+        ),
+    ]
 
 
 def cluster() -> str:
@@ -94,7 +152,7 @@ def cluster() -> str:
         [
             number("Nodes ready", "Nodes that serve clients.", total("walrus_ready", ALL)),
             number("Nodes down", "Nodes that Prometheus can't reach.", f"sum(1 - {up})", bad_from=1),
-            number("Unavailable segments", "Their nodes are down.", f"max({unavailable})", bad_from=1),
+            number("Unavailable segments", "They have no leader, or no live copy.", f"max({unavailable})", bad_from=1),
             number("Fullest disk", "Writes fail at 100%.", f"max({disk_used(ALL)})", "percentunit", bad_from=0.9),
             number("Largest lag", "The age of the oldest unread record.", f"max({lag})", "s", bad_from=30),
             number("Records per second", "Appended on all nodes.", rate("walrus_entries_appended_total", ALL)),
@@ -113,6 +171,7 @@ def cluster() -> str:
                 SEVERITIES,
             ).no_value("None"),
         ],
+        *copies(),
         [
             stack(
                 "Records per second",
@@ -121,7 +180,7 @@ def cluster() -> str:
             ),
             graph(
                 "Network",
-                "Consumers of segments on other nodes cause most traffic between nodes.",
+                "Replication causes most traffic between nodes.",
                 {
                     "from clients": rate("walrus_bytes_received_total", ALL),
                     "to clients": rate("walrus_bytes_sent_total", ALL),
@@ -149,12 +208,12 @@ def cluster() -> str:
         [
             stack(
                 "Partitions led",
-                "Open segments on each node.",
+                "The open segments that each node leads.",
                 by_node(f"avg_over_time({of('walrus_partitions_led', ALL)}[$__rate_interval])"),
             ),
             stack(
                 "Stored",
-                "The size of each node's segments.",
+                "The size of each node's copies of segments.",
                 by_node(total("walrus_held_bytes", ALL, by="instance")),
                 "decbytes",
             ),
@@ -185,12 +244,12 @@ def topics() -> str:
             number("Segments", "Open and sealed.", total("walrus_topic_segments", CLUSTER, TOPIC)),
             number(
                 "Partitions offline",
-                "Their leader is down, so they can't be written.",
+                "They have too few live copies to be written.",
                 total("kafka_cluster_partition_underminisr", CLUSTER, TOPIC),
                 bad_from=1,
             ),
             number("Records", "Compacted records still count.", total("walrus_topic_entries", CLUSTER, TOPIC)),
-            number("Stored", "On all nodes.", total("walrus_topic_size_bytes", CLUSTER, TOPIC), "decbytes"),
+            number("Stored", "One copy of each segment.", total("walrus_topic_size_bytes", CLUSTER, TOPIC), "decbytes"),
         ],
         [
             timeline(
@@ -228,7 +287,7 @@ def topics() -> str:
             ),
             graph(
                 "Segments by state",
-                "A segment is unavailable while its node is down.",
+                "A segment is unavailable while it has no leader, or no live copy.",
                 {"{{state}}": total("walrus_topic_segments", CLUSTER, TOPIC, by="state")},
                 colours=SEGMENT_STATES,
             ),
@@ -340,7 +399,7 @@ def node() -> str:
             number("Raft term", "Each election raises it.", of("walrus_raft_term", ONE)),
             number("Uptime", "Since the process started.", f"time() - {of('process_start_time_seconds', ONE)}", "s"),
             number("Disk used", "Writes fail at 100%.", disk_used(ONE), "percentunit", bad_from=0.9),
-            number("Partitions led", "Open segments on this node.", of("walrus_partitions_led", ONE)),
+            number("Partitions led", "The open segments that this node leads.", of("walrus_partitions_led", ONE)),
         ],
         [
             stack(

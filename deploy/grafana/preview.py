@@ -1,7 +1,8 @@
 """Pictures of the dashboards without Grafana: ``PYTHONPATH=tests python deploy/grafana/preview.py``.
 
-This runs a busy cluster for ten minutes, in which a consumer group stops and comes back. Then Chromium draws each
-dashboard from its JSON and Prometheus' answers, into ``docs/pictures/``. It needs npm, to install uPlot.
+This runs a busy cluster for six minutes, in which a consumer group and then a node stop and come back. Then Chromium
+draws each dashboard from its JSON and Prometheus' answers, into ``docs/pictures/``.
+It needs npm, to install uPlot.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ PICTURES = DEPLOY.parent / "docs" / "pictures"
 UPLOT = "uplot@1.6.32"
 INTERVAL_S = 5
 WARM_UP_S = 70
-#: The members of the group "billing", and for how many seconds.
-STORY = ((1, 220), (0, 110), (2, 210))
+#: The members of the group "billing", whether node 3 is up, and for how many seconds.
+STORY = ((1, True, 70), (0, True, 60), (2, True, 40), (2, False, 50), (2, True, 80))
 
 
 def install_uplot(folder: Path) -> Path:
@@ -51,8 +52,10 @@ def main(folder: Path) -> None:
     ):
         time.sleep(WARM_UP_S)
         began = int(time.time())
-        for members, seconds in STORY:
+        for members, is_up, seconds in STORY:
             shop.members["billing"] = members
+            if is_up != nodes.nodes[3].is_up:
+                (nodes.nodes[3].start if is_up else nodes.nodes[3].kill)()
             time.sleep(seconds)
         draw(scraper, range(began, int(time.time()), INTERVAL_S), uplot)
 

@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} doesn't answer."
-          description: "Restart the node. Partitions that it leads can't be written until it is back. Nothing acknowledged is lost."
+          description: "Restart or replace the node. Until then, topics with one copy can't be fully used, and the others have one copy less."
 
       - alert: WalrusNodeNotReady
         expr: walrus_ready == 0
@@ -32,7 +32,40 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} segments of {{ $labels.topic }} can't be read."
-          description: "All nodes that hold them are down. Restart those nodes."
+          description: "The nodes that they need are down. Restart those nodes."
+
+      # Every node counts the whole cluster. A failover takes seconds at most.
+      - alert: WalrusPartitionsWithoutLeader
+        expr: max by (job) (walrus_partitions_without_leader) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader, so they can't be written or read."
+          description: "Restart the nodes that are down. `walrusmq doctor` says which ones clients wait for."
+
+      - alert: WalrusPartitionsUnderMinIsr
+        expr: max by (job) (walrus_partitions_under_min_isr) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas, and refuse records."
+          description: "Restart the nodes that are down, or add nodes. `walrusmq doctor` names the topics."
+
+      # Longer than repair.delay.ms, after which other nodes make up for a dead one.
+      - alert: WalrusCopiesMissing
+        expr: max by (job) (walrus_partitions_under_replicated + walrus_sealed_segments_under_replicated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} segments have too few copies."
+          description: "Stop no node now. Restart or replace those that are down. If all are up, the Cluster dashboard shows how repair goes."
+
+      - alert: WalrusDamagedCopies
+        expr: increase(walrus_damaged_copies_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged or missing copies of segments."
+          description: "Its log says which, and whether other copies have mended them. Check its disk."
 
       - alert: WalrusDiskRefusesWrites
         expr: increase(walrus_failed_writes_total[5m]) + increase(walrus_failed_fsyncs_total[5m]) > 0

@@ -53,11 +53,37 @@ tests:
               summary: "search is 10m 0s behind in orders."
               description: "Check that its consumers are running (`walrusmq groups describe search`). If they are, add more."
 
-  # A restart wakes nobody.
+  # Each node counts the whole cluster, and there is one alert for all of them.
+  - interval: 30s
+    input_series:
+      - {series: 'walrus_partitions_without_leader{job="a", instance="one"}', values: "2x40"}
+      - {series: 'walrus_partitions_without_leader{job="a", instance="two"}', values: "2x40"}
+      - {series: 'walrus_partitions_under_min_isr{job="a", instance="one"}', values: "3x40"}
+      - {series: 'walrus_partitions_under_min_isr{job="b", instance="three"}', values: "0x40"}
+      - {series: 'walrus_partitions_under_replicated{job="a", instance="one"}', values: "0x40"}
+      - {series: 'walrus_sealed_segments_under_replicated{job="a", instance="one"}', values: "70x40"}
+      - {series: 'walrus_partitions_under_replicated{job="b", instance="three"}', values: "5x12 0x28"}
+      - {series: 'walrus_sealed_segments_under_replicated{job="b", instance="three"}', values: "9x14 0x26"}
+      - {series: 'walrus_damaged_copies_total{instance="one"}', values: "0x9 1x30"}
+      - {series: 'walrus_damaged_copies_total{instance="two"}', values: "4x40"}
+    promql_expr_test:
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="WalrusPartitionsWithoutLeader", job="a"}', value: 1}
+          - {labels: '{alertname="WalrusPartitionsUnderMinIsr", job="a"}', value: 1}
+          - {labels: '{alertname="WalrusCopiesMissing", job="a"}', value: 1}
+          - {labels: '{alertname="WalrusDamagedCopies", instance="one"}', value: 1}
+
+  # A restart wakes nobody, and nor do its failover and its repair.
   - interval: 15s
     input_series:
       - {series: 'up{job="walrusmq", instance="one"}', values: "1x3 0 1x20"}
       - {series: 'walrus_ready{instance="one"}', values: "1x3 stale 0 1x19"}
       - {series: 'walrus_raft_leader{instance="two"}', values: "1x3 0 1x20"}
+      - {series: 'walrus_partitions_without_leader{instance="two"}', values: "0x3 4 0x20"}
+      - {series: 'walrus_partitions_under_min_isr{instance="two"}', values: "0x3 4 0x20"}
+      - {series: 'walrus_partitions_under_replicated{instance="two"}', values: "0x3 12x2 0x18"}
+      - {series: 'walrus_sealed_segments_under_replicated{instance="two"}', values: "0x3 90x12 0x8"}
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[5m])', eval_time: 5m, exp_samples: []}

@@ -55,7 +55,9 @@ COMMUNITY_QUERIES = [
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    with cluster(tmp_path_factory.mktemp("nodes"), 3, settings=SETTINGS | {"lease.ms": 30_000}) as nodes:
+    with cluster(
+        tmp_path_factory.mktemp("nodes"), 3, settings=SETTINGS | {"lease.ms": 30_000, "replica.lag.time.max.ms": 30_000}
+    ) as nodes:
         yield nodes
 
 
@@ -117,6 +119,7 @@ def test_rollovers_do_not_look_like_failures(prometheus: Prometheus) -> None:
     prometheus.wait_for("sum(changes(kafka_topic_partition_leader[5m])) >= 10")
     assert not prometheus.query("min_over_time(kafka_topic_partition_leader_is_preferred[5m]) < 1")
     assert not prometheus.query("max_over_time(kafka_topic_partition_under_replicated_partition[5m]) > 0")
+    assert not prometheus.query("max_over_time(walrus_partitions_without_leader[5m]) > 0")
     assert not prometheus.query("resets(kafka_topic_partition_current_offset[5m]) > 0")
     assert not prometheus.query("resets(walrus_topic_bytes_appended_total[5m]) > 0")
 

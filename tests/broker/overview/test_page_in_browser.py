@@ -37,9 +37,12 @@ ENDS_FORWARDS = """elements => elements.map(element => {
 })"""
 
 
-def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: Path) -> None:
+def test_the_page_shows_segments_copies_records_lag_and_nodes_that_are_down(tmp_path: Path) -> None:
     """All in one, since a browser takes seconds to start."""
-    with cluster(tmp_path, 3, settings={"lease.ms": 10_000}) as nodes, browser_page() as page:
+    with (
+        cluster(tmp_path, 3, settings={"lease.ms": 10_000, "replica.lag.time.max.ms": 10_000}) as nodes,
+        browser_page() as page,
+    ):
 
         def see(selector: str, text: str = "") -> None:
             page.locator(selector, has_text=text).first.wait_for()
@@ -57,7 +60,9 @@ def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: P
         page.focus(".strip")
         page.keyboard.press("ArrowLeft")
         page.keyboard.press("ArrowLeft")
-        see("#facts", f"orders/0, segment 1: sealed, on node {leader}. 1 record,")
+        see("#facts", "orders/0, segment 1: sealed, on nodes 1, 2 and 3. 1 record,")
+        assert page.inner_text(".segment:not(.open)") == leader
+        assert page.locator(".copies .live").count() == 6
 
         page.press(".topic h3 button", "Enter")
         see(".records", HOSTILE)
@@ -77,7 +82,15 @@ def test_the_page_shows_segments_records_lag_and_a_node_that_is_down(tmp_path: P
         eventually(lambda: page.evaluate("document.documentElement.scrollWidth") <= 360)
 
         nodes.nodes[3].stop()
-        see("#health .bad", "Node 3 is down")
+        see("#health .warn", "Node 3 is down")
+        see(".topic", "segments with too few copies")
+        see(".segment:not(.open) .copies .away.n3")
+        see(".segment.open .copies .missing")
+        see("#health .good", "Serving clients: 2 nodes")
+
+        nodes.nodes[2].kill()
+        see("#health .bad", "1 partition can't be written")
+        see("#health .bad", "There is no controller")
 
 
 def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
