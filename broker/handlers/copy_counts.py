@@ -6,23 +6,23 @@ Partitions are judged by their `Placement`, so every count agrees with what Meta
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
-from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import min_insync, possible_copies
 from walrusmq.broker.metadata.topics import is_internal
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
 SEGMENTS_PER_STEP = 500
 
 ConfigOf = Callable[[TopicImage], LogConfig]
+Sums = dict[tuple[int, ...], list[int]]
+"""By their holders: how many sealed segments, and their bytes."""
 
 
 class OpenCopies(NamedTuple):
@@ -84,23 +84,15 @@ class Copies:
         return ()
 
 
-class Alike(NamedTuple):
-    """Sealed segments of a partition that have the same holders. ``example`` is one of them."""
-
-    example: SealedSegment
-    segments: int
-    size_bytes: int
-
-
-def by_holders(sealed: list[SealedSegment]) -> Iterator[list[Alike]]:
-    """The segments that have bytes, in steps. The list may change between steps."""
-    left = iter(sealed if len(sealed) <= SEGMENTS_PER_STEP else list(sealed))
-    for _ in range(0, len(sealed), SEGMENTS_PER_STEP):
-        groups: dict[tuple[int, ...], list[SealedSegment]] = {}
-        for segment in islice(left, SEGMENTS_PER_STEP):
+def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:
+    """Add the segments that have bytes. The list may change between steps."""
+    for part in batches(sealed[:], SEGMENTS_PER_STEP):
+        for segment in part:
             if segment.size_bytes:
-                groups.setdefault(segment.members, []).append(segment)
-        yield [Alike(each[0], len(each), sum([segment.size_bytes for segment in each])) for each in groups.values()]
+                alike = sums.get(segment.members) or sums.setdefault(segment.members, [0, 0])
+                alike[0] += 1
+                alike[1] += segment.size_bytes
+        yield
 
 
 @dataclass(slots=True)
@@ -136,26 +128,24 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
     """One pass over all partitions and segments."""
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
-    possible: dict[int, int] = {}
     for topic in list(image.topics.values()):
         config = config_of(topic)
+        by_copies: dict[int, Sums] = {}
         for partition in topic.partitions:
-            wanted = possible.get(partition.copies)
-            if wanted is None:
-                wanted = possible[partition.copies] = possible_copies(image, partition.copies)
-            if partition.copies == 1:
-                counts.single_copy_topics[topic.name] = None
             opened = copies.of_open(partition, config)
             if opened.is_under_replicated or not opened.has_leader:
                 _count_open(counts, topic, opened)
             placed[partition.open.members] += 1
-            for step in by_holders(partition.sealed) if partition.sealed else ():
-                for alike in step:
-                    placed[alike.example.members] += alike.segments
-                    if (live := len(live_holders(image, alike.example))) < wanted:
-                        _count_sealed(counts, topic, alike, live, wanted)
+            sums = by_copies.setdefault(partition.copies, {})
+            if partition.sealed:
+                yield from sum_by_holders(partition.sealed, sums)
+            else:
                 yield
-            yield
+        if 1 in by_copies:
+            counts.single_copy_topics[topic.name] = None
+        for wanted, sums in by_copies.items():
+            placed.update({holders: segments for holders, (segments, _) in sums.items()})
+            _count_sealed(counts, image, topic, sums, possible_copies(image, wanted))
     racks = {node.id: node.rack for node in image.nodes.values()}
     has_racks = len(set(racks.values()) - {None}) > 1
     for members, segments in placed.items():
@@ -178,12 +168,16 @@ def _count_open(counts: CopyCounts, topic: TopicImage, opened: OpenCopies) -> No
         counts.awaited_nodes.update(opened.awaited)
 
 
-def _count_sealed(counts: CopyCounts, topic: TopicImage, alike: Alike, live: int, wanted: int) -> None:
-    counts.lacking_topics[topic.name] = None
-    if live:
-        counts.under_replicated_segments += alike.segments
-        counts.repair_bytes += (wanted - live) * alike.size_bytes
-    else:
-        counts.unavailable_topics[topic.name] = None
-        counts.unreadable_segments += alike.segments
-        counts.awaited_nodes.update(alike.example.members)
+def _count_sealed(counts: CopyCounts, image: ClusterImage, topic: TopicImage, sums: Sums, wanted: int) -> None:
+    for holders, (segments, size_bytes) in sums.items():
+        live = sum(map(image.is_live, holders))
+        if live >= wanted:
+            continue
+        counts.lacking_topics[topic.name] = None
+        if live:
+            counts.under_replicated_segments += segments
+            counts.repair_bytes += (wanted - live) * size_bytes
+        else:
+            counts.unavailable_topics[topic.name] = None
+            counts.unreadable_segments += segments
+            counts.awaited_nodes.update(holders)

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies, by_holders
+from walrusmq.broker.handlers.copy_counts import SEGMENTS_PER_STEP, ConfigOf, Copies
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import possible_copies, wanted_members
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import SealedSegment
 
@@ -47,20 +47,24 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
     lacking, copies = Lacking(), Copies(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
+        answers: dict[object, tuple[bool, dict[tuple[int, ...], bool]]] = {}
+        """Thousands of partitions and segments share a few: whether the node is wanted, and what it is owed."""
         for partition in topic.partitions:
             yield
             opened = copies.of_open(partition, config)
             if opened.awaited or opened.replicas == 1:
                 continue
-            if not opened.has_leader or (
-                opened.is_under_replicated and node_id not in opened.in_sync and _is_wanted(node_id, image, partition)
-            ):
+            key = partition.open.members, partition.assigned, partition.copies
+            is_wanted, owed = answers.get(key) or answers.setdefault(key, (_is_wanted(node_id, image, partition), {}))
+            if not opened.has_leader or (is_wanted and opened.is_under_replicated and node_id not in opened.in_sync):
                 lacking.open_segments += 1
-            for step in by_holders(partition.sealed):
-                for alike in step:
-                    if _is_owed(node_id, image, partition, alike.example, config):
-                        lacking.sealed_segments += alike.segments
-                        lacking.size_bytes += alike.size_bytes
+            for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
+                for segment in [each for each in part if each.size_bytes and node_id not in each.members]:
+                    if segment.members not in owed:
+                        owed[segment.members] = _is_owed(node_id, image, partition, segment, config)
+                    if owed[segment.members]:
+                        lacking.sealed_segments += 1
+                        lacking.size_bytes += segment.size_bytes
                 yield
     return lacking
 
@@ -75,7 +79,7 @@ def _is_owed(
     node_id: int, image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig
 ) -> bool:
     """A copy that merely replaces that of a dead node isn't owed. Otherwise all nodes might be unready at once."""
-    if node_id in segment.members or not live_holders(image, segment):
+    if not live_holders(image, segment):
         return False
     staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.members)
     is_short = staying < possible_copies(image, partition.copies)

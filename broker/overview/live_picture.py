@@ -42,8 +42,8 @@ logger = logging.getLogger("walrusmq.overview")
 TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
-TICKS_PER_COUNT = 5
-"""Copies are counted this often while all are there and no node changes, since that looks at every segment."""
+COUNTING_SHARE = 0.02
+"""Counting copies looks at every segment. It gets this share of the time, unless nodes change or writes fail."""
 MAX_PARTITIONS = 5_000
 """The limit on partitions in a picture. Further topics are only counted."""
 MAX_GROUPS = 500
@@ -98,6 +98,7 @@ class LivePicture:
         self._health = Health(image, activity)
         self._counts = CopyCounts()
         self._counted_index = -1
+        self._next_count_s = 0.0
         self._nodes: object = None
         """What the counts and chains know of the nodes."""
         self._failure: list[str] = []
@@ -159,7 +160,7 @@ class LivePicture:
         ends = await self._activity.refresh()
         if tick % TICKS_PER_LAG == 0:
             self._lags = await self._lag.measure(self._activity)
-        await self._judge(tick)
+        await self._judge()
         groups = self._changed_groups()
         if self._topics is not self._image.topics or self._is_outdated:
             self._choose_topics()
@@ -171,7 +172,8 @@ class LivePicture:
         change["chains"], segment_map = {}, self._segment_map()
         async for topic_id, index in self._slicer.each((key, each) for key in touched for each in touched[key]):
             if (topic := self._topic_shown(topic_id)) is not None:
-                change["chains"].setdefault(topic.name, {})[index] = segment_map.chain(topic, index)
+                chain = await self._slicer.run(segment_map.chain(topic, index))
+                change["chains"].setdefault(topic.name, {})[index] = chain
         change["ends"] = {
             topic.name: [
                 number
@@ -185,16 +187,18 @@ class LivePicture:
         self._change = _event("change", compact_json(change))
         self._number += 1
 
-    async def _judge(self, tick: int) -> None:
+    async def _judge(self) -> None:
         """Count what lacks copies, and find the problems. A change of a node may change every chain."""
-        image = self._health.reachable()
+        image, clock = self._health.reachable(), asyncio.get_running_loop().time
         nodes = [(each.id, each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()]
         self._is_outdated |= (image.feature_level, nodes) != self._nodes
-        is_due = tick % TICKS_PER_COUNT == 0 or bool(self._counts.lacking_topics)
+        began_s = clock()
+        is_due = began_s >= self._next_count_s or self._counts.unwritable_partitions
         if self._is_outdated or (is_due and self._counted_index != image.applied_index):
             self._nodes, self._counted_index = (image.feature_level, nodes), image.applied_index
             self._counts = await self._slicer.run(count_copies(image, self._config_of))
-        self._health.update(self._counts, self._controller(), asyncio.get_running_loop().time())
+            self._next_count_s = began_s + (clock() - began_s) / COUNTING_SHARE
+        self._health.update(self._counts, self._controller(), clock())
 
     def _segment_map(self) -> SegmentMap:
         return SegmentMap(self._health.reachable(), self._activity, self._config_of)

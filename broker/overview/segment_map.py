@@ -8,7 +8,7 @@ from heapq import nlargest
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies
+from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies, Sums, sum_by_holders
 from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.client.gaps import Gaps, count_between, gaps_around
@@ -42,7 +42,7 @@ class SegmentMap:
         """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
         config, chains = self._config_of(topic), []
         for index in range(min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC)):
-            chains.append(compact_json(self.chain(topic, index)))
+            chains.append(compact_json((yield from self.chain(topic, index))))
             yield
         facts = {
             "internal": is_internal(topic.name),
@@ -51,7 +51,7 @@ class SegmentMap:
         }
         return f'{compact_json(facts)[:-1]},"chains":[{",".join(chains)}]}}'
 
-    def chain(self, topic: TopicImage, index: int) -> Json:
+    def chain(self, topic: TopicImage, index: int) -> Steps[Json]:
         """The segments of a partition, oldest first.
 
         A row of ``sealed`` is a segment: id, the holder whose colour it has, first offset, end offset, bytes and all
@@ -60,15 +60,9 @@ class SegmentMap:
         should be. ``gaps`` are the ranges of offsets that lie in no segment.
         """
         partition, end = topic.partitions[index], self._activity.end_of(topic, index)
-        older: dict[tuple[int, ...], list[int]] = {}
-        for details in partition.sealed[:-MAX_SEALED_SHOWN]:
-            sums = older.setdefault(details.members, [0, 0])
-            sums[0] += 1
-            sums[1] += details.size_bytes
         opened, copies = partition.open, self._copies.of_open(partition, self._config_of(topic))
-        return {
+        chain = {
             "start": partition.log_start_offset,
-            "older": [[holders, *sums] for holders, sums in older.items()],
             "sealed": [
                 [each.id, _chief_holder(each), each.first_offset, each.end_offset, each.size_bytes, each.members]
                 for each in partition.sealed[-MAX_SEALED_SHOWN:]
@@ -79,6 +73,9 @@ class SegmentMap:
             "hasLeader": copies.has_leader,
             "gaps": nlargest(MAX_GAPS, gaps_of(partition), key=lambda gap: gap[1] - gap[0]),
         }
+        older: Sums = {}
+        yield from sum_by_holders(partition.sealed[:-MAX_SEALED_SHOWN], older)
+        return chain | {"older": [[holders, *sums] for holders, sums in older.items()]}
 
 
 def _chief_holder(segment: SealedSegment) -> int:

@@ -161,7 +161,7 @@ def cluster() -> str:
             timeline(
                 "Nodes",
                 "If a node isn't ready, its /readyz says why.",
-                {"{{instance}}": f"{of('walrus_ready', ALL)} * (1 + {of('walrus_raft_leader', ALL)}) + 1 or {up}"},
+                {"{{instance}}": f"{of('walrus_ready', ALL)} * (1 + {of('walrus_raft_leader', ALL)}) + 1 or 1 * {up}"},
                 {0: ("down", "red"), 1: ("not ready", "orange"), 2: ("ready", "green"), 3: ("controller", "blue")},
             ),
             timeline(
