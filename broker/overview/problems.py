@@ -59,7 +59,7 @@ class Health:
             found += _outage(self._image, counts)
         if self._has_lasted:
             if controller == NOBODY:
-                found.append("There is no controller. Start the nodes that are down: the cluster needs a majority.")
+                found.insert(1, "There is no controller. Start the nodes that are down: the cluster needs a majority.")
             found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
         for node_id, reported in activity.nodes.items():
             reasons = [each for each in reported.problems if each not in ROUTINE]

@@ -86,6 +86,8 @@ class Inventory:
         self._looks = WorkQueue(self._look, SEGMENTS_AT_ONCE, logger, "checking a segment's files")
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._notes: dict[SegmentName, _Notes] = {}
+        self._mismatched: set[SegmentName] = set()
+        """The held segments whose files a listing found wrong, until they have been looked at."""
         self._state: object = None
         self._is_first_listing = True
 
@@ -100,8 +102,8 @@ class Inventory:
 
     @property
     def is_checking(self) -> bool:
-        """Whether some files haven't been compared with the image yet."""
-        return bool(len(self._listings) or len(self._looks))
+        """Whether the image may still name this node for files that it has lost."""
+        return bool(len(self._listings) or self._mismatched)
 
     def catch_up(self) -> None:
         """Look at all files: at the start, and after a snapshot has replaced the image."""
@@ -198,7 +200,8 @@ class Inventory:
                 sizes = found.pop(segment.id, {})
                 size = sizes.pop(segment.generation, 0)
                 if sizes or size != segment.size_bytes:
-                    self._add(SegmentName(topic_id, index, segment.id), sizes, URGENT)
+                    self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
+                    self._add(name, sizes, URGENT)
         is_doubted = self._is_first_listing and self._store.is_restored
         async for segment_id, sizes in self._parts.slicer.each(found.items()):
             if segment_id < open_id:
@@ -212,9 +215,12 @@ class Inventory:
             notes.timer.cancel()
         try:
             wait_s = await self._put_in_order(name, notes)
+            self._mismatched.discard(name)
         except (KafkaError, OSError) as error:
             if notes.retry_s == LAST_RETRY_S:
                 self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
+            if len(self._image.live_nodes) < len(self._image.nodes):  # it may wait for a dead node, and /readyz mustn't
+                self._mismatched.discard(name)
             wait_s = 0.0
         if wait_s is None and not notes.unneeded_since_s and not notes.damage:
             del self._notes[name]

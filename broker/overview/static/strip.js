@@ -13,7 +13,7 @@ export const INTRODUCTION = "A block is a segment, in the colour of the node tha
 function copiesOf(chain, [id, , , , bytes, holders], repairs) {
   const isOpen = id === chain.open[0]
   const copies = holders.map(node => ({ node, state: (isOpen ? chain.inSync.includes(node) : isLive(node)) ? "live" : "away" }))
-  for (const { segment, ...repair } of repairs) if (segment === id && !holders.includes(repair.node)) copies.push({ ...repair, state: "copying" })
+  for (const { segment, ...repair } of repairs) if (segment === id && !copies.some(copy => copy.node === repair.node)) copies.push({ ...repair, state: "copying" })
   copies.sort((a, b) => a.node - b.node)
   while ((isOpen || bytes) && copies.length < chain.copies) copies.push({ state: "missing" })
   return copies
@@ -146,6 +146,7 @@ export class Strip {
     this.blocks.get(this.chosen)?.classList.remove("chosen")
     this.chosen = id
     this.blocks.get(id)?.classList.add("chosen")
+    $("facts").style.minHeight = id === null ? "" : `${$("facts").offsetHeight}px`  // or the strip would move away under the pointer
     $("facts").textContent = id === null ? INTRODUCTION : this.#describe(id)
   }
 
