@@ -11,5 +11,5 @@ from walrusmq.testing import Broker
 
 @pytest.fixture(scope="session")
 def broker() -> Iterator[Broker]:
-    with Broker() as broker:
+    with Broker(allow_fewer_replicas=False) as broker:  # as `walrusmq serve` would
         yield broker
