@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Hashable
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -19,6 +20,8 @@ from walrusmq.protocol.schema import schema_of
 #: The error for a group whose coordinator is down. Every client then looks for the coordinator, and tries again.
 NO_COORDINATOR = ErrorCode.NOT_COORDINATOR
 FIRST_OFFSET_FETCH_WITH_GROUPS = 8
+#: A dying process closes its connections one by one, so a link may fail before this node notices the crash.
+NOTICE_S = 0.02
 
 
 def _coordinator(group_id: str, context: GatewayContext) -> int:
@@ -27,8 +30,20 @@ def _coordinator(group_id: str, context: GatewayContext) -> int:
 
 
 async def _ask_coordinator(request: Any, context: GatewayContext) -> Any:
-    await context.node.failovers.wait_for(offsets_partition(context.node.image, request.group_id))
-    return await context.ask(_coordinator(request.group_id, context), request)
+    """If the coordinator dies, ask the next one, as the client would after a second. Its later requests wait."""
+    node, group_id = context.node, request.group_id
+    await node.failovers.wait_for(offsets_partition(node.image, group_id))
+    first = _coordinator(group_id, context)
+    response = await context.ask(first, request)
+    partition = offsets_partition(node.image, group_id)
+    if not isinstance(response, NoResponse) or partition is None or not partition.open.is_shared:
+        return response
+    await asyncio.sleep(NOTICE_S)
+    await node.failovers.wait_for(offsets_partition(node.image, group_id))
+    if (second := _coordinator(group_id, context)) == first:
+        return response
+    again = await context.ask(second, request)
+    return response if isinstance(again, NoResponse) and not again.was_sent else again
 
 
 def _response_class(request: Any) -> Any:

@@ -23,12 +23,16 @@ class Leader(NamedTuple):
 NOBODY = Leader(-1, -1)
 
 
-def node_addresses(context: Context) -> list[NodeAddress]:
-    """The live nodes, by id, each where this client reaches it. A node that the client can't reach is left out."""
+def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[NodeAddress]:
+    """The live nodes, by id, each where this client reaches it. A node that the client can't reach is left out.
+
+    After them come the leaders that these topics have just lost: see `failover_waits.LISTED_S`.
+    """
     if only := context.only_broker():
         return [only]
-    found = []
-    for node in context.node.image.live_nodes:
+    image, found = context.node.image, []
+    lost = [image.nodes[each] for each in context.node.failovers.lost_leaders(topic_ids) if each in image.nodes]
+    for node in image.live_nodes + lost:
         address = address_of(node.id, context)
         if address is not None:
             found.append(NodeAddress(node.id, *address, node.rack))

@@ -103,9 +103,9 @@ async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int)
 
 async def _reassign(node: Services, command: AssignPartition) -> None:
     """A single node leads the partition by the time of the response, however many copies it had."""
-    await node.proposer.propose_batched(command)
     if len(command.assigned) == 1:
         await _move_leader(node, command.topic_id, command.partition, command.assigned[0])
+    await node.proposer.propose_batched(command)
 
 
 async def _set_copies(node: Services, topic_id: bytes, index: int, copies: int) -> None:

@@ -9,13 +9,17 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 
+from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 MAX_WAIT_S = 0.8
 """Counted from the last change of a node, so that a lasting outage doesn't slow every answer."""
 RECHECK_S = 0.1
-"""A connection can return without a change of the image."""
+"""A wait can also end without a failover, as when a connection returns."""
+LISTED_S = 2.0
+"""How long a lost leader stays among the brokers. librdkafka looks for new leaders once a second, and loses another
+second if the old one vanishes in the same answer."""
 
 
 class FailoverWaits:
@@ -28,7 +32,11 @@ class FailoverWaits:
         self._nodes: object = None
         """What was last seen of the nodes."""
         self._until_s = 0.0
-        self._changed: asyncio.Event | None = None
+        self._changed = asyncio.Event()
+        self._lost: dict[int, set[bytes]] = {}
+        """The topics that each node has just lost to a failover."""
+        self._lost_until_s = 0.0
+        image.subscribe(self._follow)
 
     @property
     def is_possible(self) -> bool:
@@ -61,21 +69,27 @@ class FailoverWaits:
             while self.is_under_way(partition) and (left_s := until_s - loop.time()) > 0:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(left_s, RECHECK_S)):
-                        await self._next_change().wait()
+                        await self._changed.wait()
 
     async def wait_for(self, partition: PartitionImage | None) -> None:
         """Like `wait`, for one partition or none."""
         if partition is not None and self._needs_leader(partition):
             await self.wait([partition])
 
-    def _next_change(self) -> asyncio.Event:
-        if self._changed is None:
-            self._changed = asyncio.Event()
-            self._image.subscribe(self._wake)
-        return self._changed
+    def lost_leaders(self, topic_ids: Iterable[bytes]) -> list[int]:
+        """The dead nodes that led a partition of these topics until a moment ago."""
+        if not self._lost or asyncio.get_running_loop().time() >= self._lost_until_s:
+            return []
+        requested, image = set(topic_ids), self._image
+        return [each for each, topics in self._lost.items() if topics & requested and not image.is_live(each)]
 
-    def _wake(self, *_: object) -> None:
-        assert self._changed is not None
-        self._image.unsubscribe(self._wake)
+    def _follow(self, index: int, command: object, result: object) -> None:
+        if not isinstance(command, RolloverSegment) or command.reason != RolloverReason.LEADER_LOST:
+            return
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._lost_until_s:
+            self._lost.clear()
+        self._lost.setdefault(command.leader, set()).add(command.topic_id)
+        self._lost_until_s = now_s + LISTED_S
         self._changed.set()
-        self._changed = None
+        self._changed = asyncio.Event()

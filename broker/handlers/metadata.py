@@ -64,7 +64,7 @@ def _key(request: MetadataRequest, context: Context, topics: tuple[bytes, ...] |
         request.include_cluster_authorized_operations,
         request.include_topic_authorized_operations,
         topics,
-        *node_addresses(context),
+        *node_addresses(context, topics or ()),
     )
 
 
@@ -183,7 +183,7 @@ async def _wait_for_failovers(context: Context, topics: list[TopicImage]) -> Non
 
 
 async def _respond(request: MetadataRequest, context: Context, topics: list[MetadataResponseTopic]) -> MetadataResponse:
-    addresses = node_addresses(context)
+    addresses = node_addresses(context, (topic.topic_id for topic in topics) if request.topics else ())
     if request.include_topic_authorized_operations:
         topics = [_with_operations(topic) async for topic in context.slicer.each(topics)]
     return MetadataResponse(

@@ -120,7 +120,7 @@ async def create(
                 raise
             is_new = False
         (made,) = await admin.describe_topics(name)
-        if is_new and replicas == AUTO and not (await find_copies(admin, [made]))[name].is_auto:
+        if is_new and replicas == AUTO and (await find_copies(admin, [made]))[name].requested > 0:
             await admin.alter_replicas(name, AUTO)  # the broker has a default of its own
     if is_new or as_json:
         result = {"topic": name, "partitions": len(made.partitions), "created": is_new}

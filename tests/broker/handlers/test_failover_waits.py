@@ -43,6 +43,7 @@ async def leader(node: FakeNode, name: str) -> int:
 
 async def test_an_answer_waits_from_the_crash_until_the_new_leader_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover_waits, "MAX_WAIT_S", 1000)
+    monkeypatch.setattr(failover_waits, "LISTED_S", 1000)
     node = with_topics()
     node.disconnected.add(2)
     early = asyncio.create_task(leader(node, "led"))
@@ -57,6 +58,7 @@ async def test_an_answer_waits_from_the_crash_until_the_new_leader_is_known(monk
         )
     )  # fmt: skip
     assert (await early, await late) == (1, 1)
+    assert [node.failovers.lost_leaders([name.ljust(16)]) for name in (b"led", b"followed")] == [[2], []]
 
 
 async def test_a_lasting_outage_is_reported_and_delays_no_later_answer(monkeypatch: pytest.MonkeyPatch) -> None:
