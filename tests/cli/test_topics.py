@@ -64,7 +64,6 @@ def test_json_describes_partitions_and_settings(capsys: pytest.CaptureFixture[st
         (["alter", "there", "-p", "1"], 1, "there: Topic already has 1"),
         (["alter", "-r", "1"], 2, "name the topics, or use --all"),
         (["alter", "there", "-r", "0"], 2, "'0' is neither auto nor a number"),
-        (["alter", "there", "-r", "3"], 1, "allow.fewer.replicas"),
         (["alter", "there", "nowhere", "-r", "1"], 1, "there is no topic nowhere"),
         (["describe", "nowhere"], 1, "there is no topic nowhere"),
         (["delete", "nowhere", "--yes"], 1, "there is no topic nowhere"),
@@ -90,3 +89,15 @@ def test_values_may_have_units(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["topics", "describe", "typed", "--json"]) == 0
     (topic,) = json.loads(capsys.readouterr().out)
     assert topic["configs"] == {"retention.ms": "604800000", "preallocate": "false", "retention.bytes": "1000000000"}
+
+
+def test_copies_that_a_single_node_cannot_have_yet_are_told(capsys: pytest.CaptureFixture[str]) -> None:
+    for name in ("first", "second"):
+        assert main(["topics", "create", name]) == 0
+    capsys.readouterr()
+    assert main(["topics", "alter", "first", "second", "--replicas", "3"]) == 0
+    assert main(["topics", "describe", "second"]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[:2] == ["changed first", "changed second"]
+    assert "nodes for 1 of the copies" in lines[2]
+    assert lines[-1] == "copies: 1 (3 as nodes join), all complete"

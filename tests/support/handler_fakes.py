@@ -71,6 +71,7 @@ class FakePartition:
     high_watermark: int = 0
     log_end_offset: int = 0
     leader_epoch: int = 0
+    may_be_deposed: bool = False
     records: list[tuple[int, int]] = field(default_factory=list)
     """Timestamp and offset of each record."""
     epoch_ends: dict[int, tuple[int, int]] = field(default_factory=dict)

@@ -219,7 +219,8 @@ def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps], copies: Cop
 
 
 @topics.command("alter")
-@click.argument("names", metavar="TOPIC...", nargs=-1)
+@click.argument("name", metavar="[TOPIC]", required=False)
+@click.argument("more", metavar="[TOPIC]...", nargs=-1)
 @click.option("--all", "is_all", is_flag=True, help="Change all topics, except internal ones.")
 @click.option("-p", "--partitions", type=click.IntRange(1), metavar="N", help="Raise the number of partitions to N.")
 @replicas_option("Records are copied in the background.")
@@ -228,7 +229,8 @@ def _show(details: dict[str, Any], gaps: dict[TopicPartition, Gaps], copies: Cop
 @json_option
 @bootstrap_option
 async def alter(
-    names: tuple[str, ...],
+    name: str | None,
+    more: tuple[str, ...],
     is_all: bool,
     partitions: int | None,
     replicas: Replicas | None,
@@ -244,6 +246,7 @@ async def alter(
     from walrusmq.client.admin import Admin
 
     changes: dict[str, str | None] = {**config, **dict.fromkeys(reset)}
+    names = () if name is None else (name, *more)
     if bool(names) == is_all:
         raise click.UsageError("name the topics, or use --all")
     if not changes and partitions is None and replicas is None:
@@ -252,7 +255,7 @@ async def alter(
         )
     async with Admin(bootstrap) as admin:
         found = (
-            await admin.describe_topics() if is_all else [await existing(admin, name) for name in dict.fromkeys(names)]
+            await admin.describe_topics() if is_all else [await existing(admin, each) for each in dict.fromkeys(names)]
         )
         for topic in found:
             result = {"topic": topic.name, "partitions": partitions or len(topic.partitions), "configs": changes}

@@ -265,7 +265,8 @@ async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Pat
 
 
 async def test_a_connection_survives_a_node_restart_and_never_writes_to_an_impostor(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
+    # below level 3, a crashed node counts as live until its lease ends, so the gateway dials its address
+    async with three_nodes(tmp_path, feature_level_max=2, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
         topic = await spread_topic(wire, nodes)
         waiting, writing = fetch_all(topic, 0, 0, 0), produce(topic, batch_of(b"x"), partition=2)
         wire.send(waiting, 12)
