@@ -65,6 +65,7 @@ def test_json_describes_partitions_and_settings(capsys: pytest.CaptureFixture[st
         (["alter", "-r", "1"], 2, "name the topics, or use --all"),
         (["alter", "there", "-r", "0"], 2, "'0' is neither auto nor a number"),
         (["alter", "there", "nowhere", "-r", "1"], 1, "there is no topic nowhere"),
+        (["alter", "there", "-r", "3"], 1, "allow.fewer.replicas"),
         (["describe", "nowhere"], 1, "there is no topic nowhere"),
         (["delete", "nowhere", "--yes"], 1, "there is no topic nowhere"),
         (["delete", "there"], 1, "can't ask you to confirm, since the input isn't a terminal: add --yes"),
@@ -92,11 +93,12 @@ def test_values_may_have_units(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_copies_that_a_single_node_cannot_have_yet_are_told(capsys: pytest.CaptureFixture[str]) -> None:
-    for name in ("first", "second"):
-        assert main(["topics", "create", name]) == 0
-    capsys.readouterr()
-    assert main(["topics", "alter", "first", "second", "--replicas", "3"]) == 0
-    assert main(["topics", "describe", "second"]) == 0
+    with Broker(allow_fewer_replicas=True) as lenient:
+        address = "-b", lenient.bootstrap_servers
+        for name in ("first", "second"):
+            lenient.create_topic(name)
+        assert main(["topics", "alter", "first", "second", "--replicas", "3", *address]) == 0
+        assert main(["topics", "describe", "second", *address]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert lines[:2] == ["changed first", "changed second"]
     assert "nodes for 1 of the copies" in lines[2]
