@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import subprocess
 import sys
 import tempfile
@@ -45,10 +46,22 @@ class LocalNode:
         return took_s
 
     def stop(self) -> None:
-        """Shut down gracefully."""
+        """Shut down gracefully, unless it has ended."""
+        if self._process.returncode is not None:
+            return
         self._process.terminate()
         if self._process.wait(PATIENCE_S):
             sys.stderr.write(logged(self.folder))
+
+    @contextlib.contextmanager
+    def failing(self, fault: signal.Signals) -> Iterator[None]:
+        """Send it a signal, and kill it at the end."""
+        self._process.send_signal(fault)
+        try:
+            yield
+        finally:
+            self._process.kill()
+            self._process.wait()
 
     def create(self, topics: list[NewTopic]) -> None:
         """Create topics through this node."""
