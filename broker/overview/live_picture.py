@@ -29,6 +29,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.problems import Health, warnings
@@ -215,6 +216,9 @@ class LivePicture:
             "node": self._me.node_id,
             "bootstrap": client_address(self._image, self._me.node_id),
             "groups": self._groups,
+            "partitions": sum(
+                len(each.partitions) for each in self._image.topics.values() if not is_internal(each.name)
+            ),
             "topicsLeftOut": len(self._image.topics) - len(self._shown),
         }
         return _event("picture", f'{compact_json(details)[:-1]},"topics":{{{",".join(topics)}}}}}')

@@ -47,5 +47,6 @@ async def holdings(image: ClusterImage, store: SegmentStore, slicer: TimeSlicer)
 
 def _each(image: ClusterImage, store: SegmentStore) -> Iterator[Held | None]:
     for topic in list(image.topics.values()):
-        for index in range(len(topic.partitions)):
-            yield held_of(topic, index, store)
+        for index, partition in enumerate(topic.partitions):
+            is_used = partition.sealed or store.get(topic.id, index) or store.followed.get((topic.id, index))
+            yield held_of(topic, index, store) if is_used else None

@@ -162,9 +162,8 @@ function showHealth(lines) {
 }
 
 function drawHealth() {
-  const { problems, warnings, nodes, topics } = cluster
+  const { problems, warnings, nodes, topics, partitions } = cluster
   const live = nodes.filter(node => node.state === "live" || node.state === "draining").length
-  const partitions = sum([...topics.values()].filter(topic => !topic.internal).map(topic => topic.partitions))
   const well = `${warnings.length ? "Serving clients" : "All is well"}: ${plural(live, "node")}${partitions ? `, ${plural(partitions, "partition")}` : ""}.`
   const lines = [...problems.map(text => ["bad", text]), ...warnings.map(text => ["warn", text])]
   if (!problems.length) lines.unshift(cluster.isFailingOver ? ["", "Waiting for a failover…"] : ["good", well])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 
 import pytest
@@ -12,6 +13,7 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.monitoring import catching_up
+from walrusmq.broker.partitions.inventory import Inventory
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
@@ -104,3 +106,24 @@ async def test_two_nodes_get_ready_while_the_third_stays_down(tmp_path):
         async with again(nodes[1]) as two:
             await until(lambda: not two.monitoring.readiness.unready() and not nodes[0].monitoring.readiness.unready())
             assert sorted(two.image.current_members(chain(two))) == [1, 2]
+
+
+@pytest.mark.slow
+async def test_a_node_that_has_lost_its_files_waits_although_the_metadata_names_it(tmp_path, monkeypatch):
+    may_list, list_all = asyncio.Event(), Inventory._list_all
+
+    async def list_later(*arguments):
+        await may_list.wait()
+        await list_all(*arguments)
+
+    async with three_nodes(tmp_path, replica_rejoin_ms=0) as (one, two, three):
+        await fill([one, two, three])
+        await without(three, [one, two])
+        shutil.rmtree(tmp_path / "3" / "topics")
+        monkeypatch.setattr(Inventory, "_list_all", list_later)
+        async with again(three, segment_copy_bytes_per_second=1) as three:
+            unready = three.monitoring.readiness.unready
+            await until(lambda: 3 in three.image.current_members(chain(three)) and len(unready()) <= 1)
+            assert unready() == [catching_up.CHECKING]
+            may_list.set()
+            await until(lambda: unready() == ["waiting for copies of 1 sealed segment (0.0 MB)"])

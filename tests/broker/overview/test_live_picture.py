@@ -27,7 +27,7 @@ async def test_any_node_shows_the_end_offsets_of_all_partitions(tmp_path: Path) 
         async with watching(nodes[1]) as events:
             name, picture = await events.next()
             assert name == "picture"
-            assert picture["problems"] == []
+            assert (picture["problems"], picture["partitions"]) == ([], 3)
             assert [node["id"] for node in picture["nodes"]] == [1, 2, 3]
             chains = picture["topics"]["orders"]["chains"]
             assert [chain["open"][3] for chain in chains] == [1, 2, 3]
