@@ -29,6 +29,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.secret import Secret
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
+from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, STREAM_KEY
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 from walrusmq.protocol.messages.internal.relay import RelayRequest
@@ -211,15 +212,23 @@ class Peers:
 
     async def serve(self, request: Any, peer: Peer) -> Any:
         """Answer another node's request. A non-member may only ask to join."""
-        if not self._is_open:
-            raise InvalidRequest("this node is starting, and isn't a member of its cluster yet")
-        if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
-            raise InvalidRequest(f"node {peer.node_id} isn't a member of the cluster")
+        if why := self._refusal(request, peer):
+            raise InvalidRequest(why)
         return await self._handlers.handle(request, peer)
 
     def streamed(self, request: Any, peer: Peer, answer: Callable[[Any], None]) -> None:
-        """Pass a leader's batches on. Only a segment's leader can append to it, so they need no check here."""
-        self._handlers.streamed(request, peer, answer)
+        """Pass a member's batches on."""
+        if why := self._refusal(request, peer):
+            answer(INTERNAL_API_BY_KEY[STREAM_KEY].response(error_code=InvalidRequest.code, error_message=why))
+        else:
+            self._handlers.streamed(request, peer, answer)
+
+    def _refusal(self, request: Any, peer: Peer) -> str | None:
+        if not self._is_open:
+            return "this node is starting, and isn't a member of its cluster yet"
+        if not isinstance(request, JoinClusterRequest) and not self._is_member(peer.node_id):
+            return f"node {peer.node_id} isn't a member of the cluster"
+        return None
 
     def is_expected(self, node_id: int) -> bool:
         """Whether the cluster considers the node live, or it hasn't registered yet."""

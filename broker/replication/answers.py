@@ -38,6 +38,8 @@ FREE_TO_LEAD_BYTES = 1 << 26
 FREE_TO_FOLLOW_BYTES = 1 << 22
 """A node with less room on its disk leads, or follows, no further segments."""
 MAX_QUESTIONS = 500
+LONGEST_MS = 60_000
+"""The limit on the wait for an answer."""
 
 _UNFINISHED = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it is still at work")
 
@@ -66,7 +68,7 @@ class Answers:
         if not 0 < len(request.questions) <= MAX_QUESTIONS:
             raise InvalidRequest(f"a request has 1 to {MAX_QUESTIONS} questions, not {len(request.questions)}")
         loop, image = asyncio.get_running_loop(), self._image
-        until_s = loop.time() + request.timeout_ms / 1000
+        until_s = loop.time() + min(request.timeout_ms, LONGEST_MS) / 1000
         try:
             async with asyncio.timeout_at(until_s):
                 await self._has_opened.wait()
@@ -84,6 +86,8 @@ class Answers:
     async def answer(self, question: Question, closer: int) -> Answer:
         """Do one step for the node that closes the segment."""
         try:
+            if question.step not in tuple(Step) or question.size_bytes < 0:
+                raise InvalidRequest(f"there is no step {question.step} for {question.size_bytes} bytes")
             if question.step == Step.OFFER:
                 return await self._take_offer(question)
             follower = await self.stopped_copy(question, closer)
@@ -103,8 +107,10 @@ class Answers:
         return self._image.topics[question.topic_id], partition
 
     async def _take_offer(self, question: Question) -> Answer:
-        topic, _ = self._open(question)
+        topic, partition = self._open(question)
         store = self._store
+        if question.next_first_offset < partition.open.first_offset:
+            raise InvalidRequest(f"the next segment can't begin at offset {question.next_first_offset}")
         if self._parts.lifecycle.is_stopping:
             raise NotLeaderOrFollower("it is stopping")
         if (free := store.files.free_bytes(store.folder)) < FREE_TO_FOLLOW_BYTES:

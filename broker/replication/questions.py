@@ -8,7 +8,7 @@ from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.replication.answers import Answers
+from walrusmq.broker.replication.answers import LONGEST_MS, Answers
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.close_segments import (
@@ -23,7 +23,6 @@ MAX_QUESTIONS = 50
 """The limit for one request. Each may carry the state of thousands of producers."""
 TRAVEL_MS = 100
 """How much longer than its receiver the sender waits."""
-LONGEST_MS = 60_000
 
 
 class Questions:

@@ -91,6 +91,10 @@ class Node:
         answer = self.answer(request, peer)
         return await answer if asyncio.iscoroutine(answer) else answer
 
+    def streamed(self, request: Any, peer: Peer, answer: Callable[[Any], None]) -> None:
+        self.requests.append((request, peer))
+        answer(self.answer(request, peer))
+
     def is_expected(self, node_id: int) -> bool:
         return True
 

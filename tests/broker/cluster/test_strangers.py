@@ -21,10 +21,11 @@ from walrusmq.consensus.transport.hello import HelloIdentity
 from walrusmq.consensus.transport.raft_messages import to_wire
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 from walrusmq.protocol.messages.internal.raft_messages import RaftMessagesResponse
-from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest, RemoveNodeResponse
+from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.runtime.address import Address
 
 STRANGER = 4711
@@ -32,11 +33,11 @@ GUEST = 2
 
 
 @asynccontextmanager
-async def met_by(node: Node, node_id: int) -> AsyncIterator[RawDialer]:
+async def met_by(node: Node, node_id: int, purpose: Purpose = Purpose.CONTROL) -> AsyncIterator[RawDialer]:
     """A connection to the node from a peer that claims this id."""
     assert node.internal_address is not None
     async with RawDialer.to(Address(*node.internal_address)) as dialer:
-        await dialer.greet(HelloIdentity(node.cluster_id, node_id, bytes(16)))
+        await dialer.greet(HelloIdentity(node.cluster_id, node_id, bytes(16)), purpose=purpose)
         yield dialer
 
 
@@ -68,16 +69,19 @@ async def test_a_non_voter_cannot_depose_the_controller(tmp_path: Path, node_id:
 
 
 async def test_a_non_member_can_only_ask_to_join(tmp_path: Path) -> None:
-    async with running_node(tmp_path) as node, met_by(node, STRANGER) as dialer:
-        command = ForwardProposeRequest(timeout_ms=1_000, command=encode_command(topic("t")))
-        beat = NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation)
-        asked = [
-            await answer(dialer, command, ForwardProposeResponse),
-            await answer(dialer, beat, NodeHeartbeatResponse),
-            await answer(dialer, RemoveNodeRequest(node_id=node.node_id), RemoveNodeResponse),
-        ]
-        assert [each.error_code for each in asked] == [ErrorCode.INVALID_REQUEST] * 3
-        assert {each.error_message for each in asked} == {f"node {STRANGER} isn't a member of the cluster"}
+    async with running_node(tmp_path) as node:
+        harmful = {
+            "ForwardPropose": ForwardProposeRequest(timeout_ms=1_000, command=encode_command(topic("t"))),
+            "NodeHeartbeat": NodeHeartbeatRequest(node_id=node.node_id, incarnation=node.me.incarnation),
+            "RemoveNode": RemoveNodeRequest(node_id=node.node_id),
+        }
+        for api in INTERNAL_API_BY_KEY.values():
+            if api.name in ("Hello", "HelloProof", "Ping", "RaftMessages", "JoinCluster"):
+                continue
+            async with met_by(node, STRANGER, api.purpose) as dialer:
+                refused = await answer(dialer, harmful.get(api.name, api.request()), api.response)
+            assert refused.error_code == ErrorCode.INVALID_REQUEST, api.name
+            assert refused.error_message == f"node {STRANGER} isn't a member of the cluster"
         assert not node.image.topics
 
 

@@ -29,13 +29,19 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
+from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest, Question
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
 from walrusmq.protocol.messages.internal.hello import HelloError, HelloRequest, HelloResponse
 from walrusmq.protocol.messages.internal.hello_proof import HelloProofResponse
+from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
+from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.protocol.messages.internal.ping import PingRequest
+from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest
+from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
+from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
 from walrusmq.protocol.schema import schema_of
 
 NEWCOMER = HelloIdentity(None, -1, bytes(16))
@@ -252,29 +258,53 @@ async def test_concurrent_joins_are_limited() -> None:
             await next_one.greet(NEWCOMER, purpose=Purpose.JOIN)
 
 
-EVERY_REQUEST: list[Any] = [NodeHeartbeatRequest(), ForwardProposeRequest(), JoinClusterRequest(), to_wire([])]
 SERVED: dict[Purpose, list[Any]] = {
-    Purpose.CONTROL: EVERY_REQUEST,
-    Purpose.BULK: [to_wire([])],
-    Purpose.REPLICATION: [],
+    Purpose.CONTROL: [
+        NodeHeartbeatRequest(),
+        ForwardProposeRequest(),
+        JoinClusterRequest(),
+        to_wire([]),
+        ProbeNodeRequest(),
+    ],
+    Purpose.BULK: [to_wire([]), ReadCopyRequest(), HoldSegmentRequest()],
+    Purpose.REPLICATION: [OfferSegmentRequest()],
     Purpose.JOIN: [JoinClusterRequest()],
+    Purpose.STREAM: [StreamBatchesRequest(), CloseSegmentsRequest()],
 }
+EVERY_REQUEST = {type(request): request for requests in SERVED.values() for request in requests}.values()
 
 
 @pytest.mark.parametrize("purpose", list(Purpose))
 async def test_a_connection_only_serves_requests_for_its_purpose(purpose: Purpose) -> None:
     served = {type(request) for request in SERVED[purpose]}
+    async with node() as living:
+        living.answer = lambda request, peer: INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].response()
+        for request in EVERY_REQUEST:
+            async with RawDialer.to(living.address) as raw:
+                await raw.greet(NEWCOMER if purpose is Purpose.JOIN else None, purpose=purpose)
+                raw.request(1, request)
+                assert await raw.is_closed() == (type(request) not in served), request
 
-    async def story() -> None:
-        async with node() as living:
-            living.answer = lambda request, peer: INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].response()
-            for request in EVERY_REQUEST:
-                async with RawDialer.to(living.address) as raw:
-                    await raw.greet(NEWCOMER if purpose is Purpose.JOIN else None, purpose=purpose)
-                    raw.request(1, request)
-                    assert await raw.is_closed() == (type(request) not in served), request
 
-    await story()
+@pytest.mark.parametrize(
+    "sent",
+    [
+        StreamBatchesRequest(chunks=[Chunk(batches=b"batches")]),
+        CloseSegmentsRequest(questions=[Question(producers=b"producers")]),
+    ],
+    ids=lambda sent: type(sent).__name__,
+)
+async def test_a_cut_or_overlong_frame_closes_a_stream_connection(sent: Any, caplog: pytest.LogCaptureFixture) -> None:
+    key, body = schema_of(type(sent)).api_key, codec(type(sent), 0).encode(sent)
+    frames = [request_frame(key, 0, 1, each) for each in (*(body[:end] for end in range(len(body))), body + b"\0")]
+    async with node() as living:
+        for frame in (*frames, struct.pack(">i", TransportLimits().frame_bytes(Purpose.STREAM) + 1)):
+            async with RawDialer.to(living.address) as raw:
+                await raw.greet(purpose=Purpose.STREAM)
+                raw.send(frame)
+                assert await raw.is_closed(), frame
+        assert living.requests == []
+    assert not any(record.exc_info for record in caplog.records)
 
 
 AFTER_HELLO = {

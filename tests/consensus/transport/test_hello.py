@@ -53,7 +53,7 @@ def refused(asks: object, answers: AcceptorHello) -> HelloRefused:
 
 
 @pytest.mark.parametrize("secret", [None, SECRET])
-@pytest.mark.parametrize("purpose", [Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK])
+@pytest.mark.parametrize("purpose", [Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK, Purpose.STREAM])
 def test_two_nodes_of_a_cluster_learn_who_the_other_is(secret: str | None, purpose: Purpose) -> None:
     asks = dialer(identity(1, incarnation=17), purpose=purpose, secret=secret)
     answers = Acceptor(identity(2, incarnation=5), secret=secret)
