@@ -7,11 +7,13 @@ from typing import TYPE_CHECKING
 
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import TOPICS
+from simulation.brokers.records import Where
 from simulation.brokers.wire import Client
 from simulation.events import US_PER_S
 
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages import alter_partition_reassignments as reassignments
 from walrusmq.protocol.messages import incremental_alter_configs as alter
 from walrusmq.protocol.messages.create_topics import (
     CreatableReplicaAssignment,
@@ -89,6 +91,16 @@ class Operator:
                     break
                 await asyncio.sleep(RETRY_S)
             await asyncio.sleep(duration_us / US_PER_S if value == "true" else 0)
+
+    def reassign(self, where: Where, node_ids: list[int]) -> None:
+        """Ask once to move a partition. That may be refused."""
+        self.jobs.append(self._world.spawn(self._reassign(self._client(), where, node_ids)))
+
+    async def _reassign(self, client: Client, where: Where, node_ids: list[int]) -> None:
+        partition = reassignments.ReassignablePartition(partition_index=where[1], replicas=node_ids)
+        topic = reassignments.ReassignableTopic(name=where[0], partitions=[partition])
+        response = await client.ask_any(reassignments.AlterPartitionReassignmentsRequest(topics=[topic]), 0, 2)
+        client.note(f"moves {where} to {node_ids}: {response}")
 
     def replace(self, machine: Machine) -> None:
         """Remove a node, live or dead. Another machine joins if too few would be left."""

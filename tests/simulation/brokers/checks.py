@@ -330,7 +330,7 @@ class Checks:
             self.fail(ENOUGH_COPIES, f"{topic.name}/{index} has {new}")
         for node_id in new.members if new.size_bytes else ():
             machine = self._machines[node_id]
-            if is_new_log or node_id not in old.members:
+            if machine.node_id == node_id and (is_new_log or node_id not in old.members):  # else it was replaced
                 damaged = self.damaged.setdefault(machine.number, set())
                 if machine.number in self._unregistered:
                     damaged.add(path)
@@ -344,8 +344,8 @@ class Checks:
         if self.found is not None:
             return
         content = bytes(machine.disk.content(path)[: segment.size_bytes])
-        if unsynced := [each for each in self.records.found_in(content) if machine.number not in each.synced]:
-            self.fail(HOLDERS, f"{machine} hasn't synced {unsynced[0]} of {where} {segment}")
+        if not (durable := machine.disk.durable(path) or b"").startswith(content):
+            self.fail(HOLDERS, f"{machine} has synced {len(durable)} bytes, or other bytes, of {where} {segment}")
         if path not in self._contents:
             self._contents[path] = content
             try:

@@ -79,6 +79,13 @@ class Disk:
         found = self.find(path)
         return found.cached if isinstance(found, File) else None
 
+    def durable(self, path: str) -> bytearray | None:
+        """What a file surely holds after a power cut."""
+        found: File | Folder | None = self.root
+        for name in path.split("/")[1:]:
+            found = found.stable.get(name) if isinstance(found, Folder) else None
+        return found.stable if isinstance(found, File) else None
+
     def files(self, path: str = "") -> Iterator[tuple[str, File]]:
         """All files below a folder, with their paths."""
         folder = self.find(path)

@@ -62,7 +62,7 @@ class Faults:
         weights = {
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
-            self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.remove: 1, self.deafen: 3,
+            self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.reassign: 2, self.remove: 1, self.deafen: 3,
             self.delay_proposals: 3,
         }  # fmt: skip
         if self._world.plan.copies > 1:
@@ -278,6 +278,14 @@ class Faults:
     def drain(self, machine: Machine, duration_us: int) -> None:
         self._world.operator.drain(machine, duration_us)
         self._until(duration_us, lambda: None)
+
+    def reassign(self, *_: object) -> None:
+        where = self._chance.choice(self._world.partitions)
+        machines = self._chance.sample(
+            self._world.in_service, min(self._world.plan.copies, len(self._world.in_service))
+        )
+        if len(machines) == self._world.plan.copies:
+            self._world.operator.reassign(where, [machine.node_id for machine in machines])
 
     def remove(self, machine: Machine, _: int) -> bool:
         """Remove a live node, after adding another if the cluster would be too small."""

@@ -31,11 +31,13 @@ from simulation.statistics import Statistics
 from simulation.trace import Trace
 from simulation.violations import Violation
 
+from walrusmq.broker.replication.transfers import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog
 
 STARTS = "a new cluster starts"
 WRITABLE = "once the faults end, every partition takes records"
 COPIED = "once the faults end, every segment gets all its copies"
+TIDY = "once the faults end, no node keeps a log that it doesn't need"
 READABLE = "once the faults end, every record can be read"
 
 STEP_US = 100 * US_PER_MS
@@ -223,6 +225,7 @@ class BrokerWorld:
                 self.spawn(writer.run())
         self.run_until(lambda: [writer.name for writer in self._writers if not writer.is_done], WRITABLE)
         self.run_until(self.lacking, COPIED)
+        self.run_until(self._leftovers, TIDY)
         readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
         self.run_until(lambda: [where for where, reader in readers.items() if not reader.done()], READABLE)
         ends: dict[Where, int] = {where: reader.result() for where, reader in readers.items()}
@@ -253,6 +256,20 @@ class BrokerWorld:
                 if segment.size_bytes and not len(segment.members) == len(holders) >= self.plan.copies:
                     return f"nodes {holders} have {topic.name}/{index} {segment}"
         return None
+
+    def _leftovers(self) -> list[str]:
+        """The logs that the image doesn't name on their nodes. A copy for a proposal may stay while that may come."""
+        image, found = self.checks.image, []
+        for machine in self.in_service:
+            transfers = machine.node.partitions.sealed.transfers
+            for topic, index, partition in image.partitions():
+                needed = {log_path(topic, index, each) for each in partition.sealed if machine.node_id in each.members}
+                needed.add(opened := log_path(topic, index, partition.open))
+                for path, file in machine.disk.files(opened.rpartition("/")[0]):
+                    if path.endswith(".log") and file.cached and path not in needed:
+                        name = SegmentName(topic.id, index, int(path.rpartition("/")[2][:10]))
+                        found += [] if transfers.known_generations(name) else [f"{machine} has {path}"]
+        return found
 
     def _clean_up(self) -> None:
         """Free everything now. The dead processes' coroutines raise errors as they are finalised."""
