@@ -22,7 +22,7 @@ from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.cluster.voters import next_change
-from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.commands import RemoveNode, UnreadableCommand, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
@@ -203,10 +203,21 @@ class MultiNode:
             await self.admission.admit(self.peers.own_request())
         return await self.admission.admit(request)
 
+    def _check(self, command: bytes) -> None:
+        """Only a controller that has caught up may refuse a command: an old image has an old feature level."""
+        log = self._proposer.log
+        try:
+            check_forwarded(command, self._image.feature_level)
+        except UnreadableCommand:
+            leadership = log.core.leadership
+            if leadership is None or log.applied_index < leadership.first_index:
+                raise NotLeader(log.leader) from None
+            raise
+
     async def _take(self, request: ForwardProposeRequest, peer: Peer) -> ForwardProposeResponse:
         """Handle a command that another node has forwarded."""
-        check_forwarded(request.command, self._image.feature_level)
         try:
+            self._check(request.command)
             index, term = await self._proposer.log.take(request.command)
         except NotLeader as error:
             return ForwardProposeResponse(
