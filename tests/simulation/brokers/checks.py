@@ -215,6 +215,7 @@ class Checks:
         node_id, opened = machine.node.node_id, topic.partitions[index].open
         what = f"appends {record} to {topic.name}/{index}:{segment_id} in epoch {epoch}"
         machine.note(what)
+        self._world.record_appended(machine)
         if not self._world.faults.may_be_misjudged(machine):
             if not self.image.is_live(node_id):
                 self.fail(LEASE, f"node {node_id} {what}")

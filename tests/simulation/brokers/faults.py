@@ -19,7 +19,8 @@ from walrusmq.protocol.errors import KafkaError
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
-DURATIONS_MS = (5, 100, 400, 1_000, 2_500, 4_500)
+DURATIONS_MS = (5, 5, 100, 100, 400, 1_000, 2_500, 4_500)
+APPEND, COMMAND = "append", "command"
 MAX_DELIVERED = 8
 ROT = b"<rot>"
 
@@ -36,6 +37,7 @@ class Faults:
         self._rotted: set[tuple[int, str]] = set()
         self._has_lost_disk = False
         self._kinds: dict[Callable[[Machine, int], object], int] = {}
+        self._armed: list[str] = []
         self.holding: list[Machine] = []
         self.held: list[Any] = []
         """The proposals of the ``holding`` machines, which haven't reached the controller."""
@@ -73,17 +75,36 @@ class Faults:
     def _plan_next(self) -> None:
         """Some faults follow each other closely, so that the second meets the recovery from the first."""
         mean_us = self._world.plan.fault_gap_us if self._chance.random() < 0.7 else 30_000
-        self._events.after(int(self._chance.expovariate(1 / mean_us)), self._inject)
+        self._events.after(int(self._chance.expovariate(1 / mean_us)), self._arm)
 
-    def _inject(self) -> None:
+    def _arm(self) -> None:
+        """Most faults wait until something is under way: at a random moment the nodes are usually idle."""
+        if self._world.is_ending:
+            return
+        moment = self._chance.choice([None, APPEND, APPEND, COMMAND])
+        if moment is None:
+            self._inject(None)
+        else:
+            self._armed.append(moment)
+        self._plan_next()
+
+    def happens(self, moment: str, machine: Machine) -> None:
+        """A machine appends a record, or is the first to apply a command."""
+        if moment in self._armed:
+            self._armed.remove(moment)
+            aim = machine if self._chance.random() < 0.5 else None
+            self._events.after(
+                int(self._chance.choice([0, 300, 3_000, 15_000]) * self._chance.random()), partial(self._inject, aim)
+            )
+
+    def _inject(self, aim: Machine | None) -> None:
         if self._world.is_ending:
             return
         (kind,) = self._chance.choices(list(self._kinds), list(self._kinds.values()))
-        machine = self._chance.choice(self._world.in_service)
+        machine = aim if aim in self._world.in_service else self._chance.choice(self._world.in_service)
         duration_us = int(self._chance.choice(DURATIONS_MS) * US_PER_MS * self._chance.uniform(0.7, 1.3))
         if kind(machine, duration_us) is not False:
             self._world.statistics.faults[kind.__name__.replace("_", " ")] += 1
-        self._plan_next()
 
     def _until(self, duration_us: int, end: Callable[[], None]) -> None:
         self.ends_us = max(self.ends_us, self._events.now_us + duration_us)

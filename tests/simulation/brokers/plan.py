@@ -63,6 +63,6 @@ def draw_plan(chance: Random) -> Plan:
         snapshot_entries=chance.choice([15, 5_000]),
         reading_us=chance.choice([0, 0, 0, 20]),
         think_s=chance.choice([0.5, 1.0]),
-        fault_gap_us=chance.choice([400_000, 800_000, 1_500_000]),
-        turmoil_us=chance.randint(4, 9) * US_PER_S,
+        fault_gap_us=chance.choice([250_000, 500_000, 1_000_000]),
+        turmoil_us=chance.randint(3, 7) * US_PER_S,
     )

@@ -20,7 +20,7 @@ from simulation.brokers import system
 from simulation.brokers.administrator import Operator
 from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
-from simulation.brokers.faults import Faults
+from simulation.brokers.faults import APPEND, COMMAND, Faults
 from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.plan import Plan, draw_plan
 from simulation.brokers.process import Process, Running
@@ -140,7 +140,11 @@ class BrokerWorld:
 
     def command_applied(self, index: int, command: Any) -> None:
         self.statistics.committed += 1
+        self.faults.happens(COMMAND, Running.process.machine)
         self.trace.note("image", f"{index}: {command}")
+
+    def record_appended(self, machine: Machine) -> None:
+        self.faults.happens(APPEND, machine)
 
     def spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run a client's work."""
