@@ -163,8 +163,10 @@ class LogCopy:
         index_files = IndexFiles(files, folder, segment.id, segment.generation)
         if index_files.are_behind(self.position):
             index_files.write(index_files.take(self._indexes, self.position, segment.end_offset))
-        for suffix in (CHECKPOINT, UNSYNCED):
-            folder.remove_file(segment.id, suffix)
+        folder.remove_file(segment.id, CHECKPOINT)
+        # the mark doesn't say which generation's sync failed, and this pass has only rewritten its own
+        if self._is_unsynced and [each for each, _ in folder.logs()].count(segment.id) == 1:
+            folder.remove_file(segment.id, UNSYNCED)
         folder.sync()
 
     def _advance(self, read: Read, end: int, enough: int) -> str | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from support.segment_stores import TOPIC_ID
@@ -10,7 +11,7 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.compacted_files import salvage
 from walrusmq.segments.copied_files import LogCopy
-from walrusmq.segments.log.partition_folder import PartitionFolder
+from walrusmq.segments.log.partition_folder import UNSYNCED, PartitionFolder
 from walrusmq.segments.segment import SealedSegment
 
 BATCHES = [
@@ -72,3 +73,24 @@ def test_a_salvage_keeps_every_intact_batch(tmp_path):
         new, lost_bytes = salvage(OsFiles(), copy._folder, SEGMENT, 0, 7)
         assert Path(copy._folder.log_of(new)).read_bytes() == b"".join(BATCHES[:number] + BATCHES[number + 1 :])
         assert lost_bytes == len(BATCHES[0])
+
+
+def test_a_log_whose_sync_failed_is_written_again_even_after_another_generation_was_copied(tmp_path: Path) -> None:
+    files = OsFiles()
+    folder = PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0)
+    old = Path(a_copy(tmp_path, LOG).path)
+    mark = Path(folder.file(SEGMENT.id, UNSYNCED))
+    mark.touch()
+
+    def copy_generation(generation: int) -> None:
+        copy = LogCopy(files, folder, replace(SEGMENT, generation=generation))
+        copy.begin()
+        complete(copy, [LOG], len(LOG))
+        copy.finish(-1)
+
+    copy_generation(7)
+    assert mark.exists()
+    folder.remove_log(SEGMENT.id, 7)
+    copy_generation(0)
+    assert not mark.exists()
+    assert old.read_bytes() == LOG
