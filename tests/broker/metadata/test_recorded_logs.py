@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from walrusmq.broker.metadata.commands import COMMAND_TYPES
+from walrusmq.broker.metadata.commands import COMMAND_TYPES, COPIES_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
 
@@ -30,6 +30,11 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         "removed_nodes": sorted(image.removed_nodes),
         "node_configs": image.node_configs,
     }
+    if image.feature_level >= COPIES_LEVEL:
+        facts |= {
+            f"node {node.id}": {"run_id": node.run_id.hex(), "losses": node.losses, "is_leaving": node.is_leaving}
+            for node in image.nodes.values()
+        }
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
         facts |= {f"{topic.name}/{index}": asdict(partition) for index, partition in enumerate(topic.partitions)}
