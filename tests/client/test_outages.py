@@ -152,6 +152,7 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
         "ask": lambda admin: admin.ask(MetadataRequest(), leader=WHERE),
         "add_partitions": lambda admin: admin.add_partitions("t", 2),
         "alter_configs": lambda admin: admin.alter_configs("t", {"retention.ms": None}),
+        "alter_replicas": lambda admin: admin.alter_replicas("t", "auto"),
         "reset_group": lambda admin: admin.reset_group("g", "earliest", "t"),
     },
 }

@@ -95,7 +95,7 @@ async def check(node: Node, folder: Path) -> None:
                 assert {value for _, value in found} <= {name.encode()}
                 check_chain(node, name, found, partition)
     ids = {topic_id.hex() for topic_id in node.image.topics}
-    await until(lambda: {path.name.split("-")[0] for path in (folder / "topics").glob("*-*")} <= ids)
+    await until(lambda: {path.name.split("-")[0] for path in (folder / "topics").glob("*-*/")} <= ids)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -12,7 +12,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
-from walrusmq.segments.log.producers import encode_snapshot
+from walrusmq.segments.log.producers import ProducerSnapshot, encode_snapshot
 
 PEER = Peer(2, 0, bytes(16), Purpose.REPLICATION, 0, is_proven=False)
 
@@ -32,6 +32,8 @@ async def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path
         assert await outcome(partition=1) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert await outcome(segment_id=1) == ErrorCode.INVALID_REQUEST
         assert await outcome(producers=b"\0\0\0\1") == ErrorCode.NOT_LEADER_OR_FOLLOWER
-        assert list((tmp_path / "topics").glob("*-0")) == []
         assert await outcome() == ErrorCode.NONE
+        assert list((tmp_path / "topics").glob("*-0")) == [], "an offer without producers needs no file either"
+        producers = encode_snapshot([ProducerSnapshot(7, 0, 0, ())])
+        assert await outcome(producers=producers) == ErrorCode.NONE
         assert len(list((tmp_path / "topics").glob("*-0"))) == 1
