@@ -194,8 +194,7 @@ def test_pod_0_with_an_empty_volume_replaces_its_node_even_if_it_starts_first(ku
     kubelet.start(1)
     kubelet.start(2)
     kubelet.wait_until_ready()
-    assert identity()["cluster_id"] == before["cluster_id"]
-    until(lambda: has_all_copies(kubelet.pods[0], "numbers", identity()["node_id"]))
-    removed = f"node {before['node_id']} was removed from the cluster".encode()
-    until(lambda: any(removed in pod.logs() for pod in kubelet.pods.values()))
+    assert (identity()["cluster_id"], identity()["node_id"]) == (before["cluster_id"], 4)
+    until(lambda: has_all_copies(kubelet.pods[0], "numbers", 4))
+    until(lambda: len(json.loads(run(kubelet.pods[0], "walrusmq", "nodes", "--json"))["nodes"]) == 3)
     assert sorted(map(int, run(kubelet.pods[0], "walrusmq", "consume", "numbers").split())) == list(range(1, 101))
