@@ -157,7 +157,8 @@ class SyncRounds:
         """
         self._counters.failed_syncs += 1
         with suppress(OSError):
-            self._files.close(self._files.open(log.folder.file(log.segment.id, UNSYNCED), create=True))
+            if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
+                self._files.close(self._files.open(log.folder.file(log.segment.id, UNSYNCED), create=True))
 
     @contextmanager
     def _opened(self, sync: LogSync) -> Iterator[int]:

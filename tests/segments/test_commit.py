@@ -247,3 +247,18 @@ def test_a_callback_may_register_another() -> None:
     assert called == [1, 2]
     waiting.release(3)
     assert called == [1, 2, 3]
+
+
+async def test_a_late_sync_makes_no_file_in_a_folder_that_is_being_removed(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    log.file.close()
+    bench.disk.unlink(log.file.path)
+    before = set(bench.disk.listdir(log.folder.path))
+    bench.commit.request(log, bench.report)
+    await bench.until(1)
+    await bench.commit.stop()
+    bench.pool.close()
+    assert isinstance(bench.done[0][2], FileNotFoundError)
+    assert set(bench.disk.listdir(log.folder.path)) == before
