@@ -98,7 +98,7 @@ def test_whatever_cannot_unpack_a_batch_names_the_extra(walrus, codec, caplog):
         done = command(walrus, *arguments)
         assert done.returncode
         assert EXTRA in done.stderr
-    page = "http://{}:{}/records?topic=logs".format(*walrus._node.http_address)
+    page = "http://{}:{}/records?topic=logs".format(*walrus._host.node.http_address)
     with pytest.raises(urllib.error.HTTPError) as refusal:
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(page, timeout=30)
     assert EXTRA in refusal.value.read().decode()

@@ -141,9 +141,12 @@ def test_admin_requests_take_only_plain_forms(name, text):
 
 def test_the_test_kit_takes_typed_forms():
     with Broker(num_partitions="2", log_roll_ms=datetime.timedelta(days=1), message_max_bytes="2MB") as broker:
-        assert (broker._node.settings.log_roll_ms, broker._node.settings.message_max_bytes) == (86_400_000, 2_000_000)
+        assert (broker._host.node.settings.log_roll_ms, broker._host.node.settings.message_max_bytes) == (
+            86_400_000,
+            2_000_000,
+        )
         broker.create_topic("t", retention_ms="7d", retention_bytes="1GB", walrus_rotation=False)
-        (stored,) = (topic.configs for topic in broker._node.services.image.topics.values())
+        (stored,) = (topic.configs for topic in broker._host.node.services.image.topics.values())
         assert stored == {"retention.ms": "604800000", "retention.bytes": "1000000000", "walrus.rotation": "off"}
         with pytest.raises(BrokerError, match="minutes or months"):
             broker.create_topic("u", retention_ms="1M")
