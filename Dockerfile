@@ -27,5 +27,7 @@ HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["python", "-I", "-
 node = socket.create_connection(('127.0.0.1', os.environ['WALRUS_HTTP_LISTEN'].split(':')[-1]), 4); \
 node.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); head, body = node.makefile().read().split('\\n\\n', 1); \
 print(body, end=''); sys.exit(head.split()[1] != '200')"]
+# Tells WalrusMQContainer that this image knows the settings for copies.
+LABEL walrusmq.copies=true
 ENTRYPOINT ["walrusmq"]
 CMD ["serve"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import docker
 import pytest
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AdminClient, NewTopic
 from docker.errors import ContainerError
 from support.confluent import consume, produce
 from support.containers import get, run
@@ -132,6 +132,12 @@ def test_the_image_is_small_and_runs_without_privileges(
     built, base = engine.images.get(image), engine.images.get(base_image)
     assert built.attrs["Size"] - base.attrs["Size"] < MAX_ADDED_BYTES
     assert built.attrs["Config"]["User"] == "10001:10001"
+
+
+def test_a_test_container_accepts_topics_with_the_copies_of_production(image: str) -> None:
+    with WalrusMQContainer(image) as node:
+        admin = AdminClient({"bootstrap.servers": node.get_bootstrap_server()})
+        assert admin.create_topics([NewTopic("orders", 1, 3)])["orders"].result() is None
 
 
 def test_the_example_in_the_testing_docs_passes(image: str, tmp_path: Path) -> None:

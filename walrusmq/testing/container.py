@@ -6,12 +6,15 @@ import re
 import socket
 from typing import Any, Self
 
+from docker.errors import ImageNotFound  # type: ignore[import-untyped]
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.wait_strategies import LogMessageWaitStrategy
 
 PORT = 9092
 READY = re.compile(r"walrusmq \S+ ready on")
 POLL_S = 0.05
+COPIES_LABEL = "walrusmq.copies"
+"""Older images lack this label, and refuse to start with a setting for copies."""
 
 
 class WalrusMQContainer(DockerContainer):
@@ -27,7 +30,6 @@ class WalrusMQContainer(DockerContainer):
         # Clients are told this port, so it must be known before the start, and stay the same after a restart.
         self._host_port = _free_port()
         self.with_bind_ports(PORT, self._host_port)
-        self.env.setdefault("WALRUS_ALLOW_FEWER_REPLICAS", "true")
 
     def with_kraft(self) -> Self:
         """Do nothing. Code for ``KafkaContainer`` may call this."""
@@ -44,9 +46,18 @@ class WalrusMQContainer(DockerContainer):
     def start(self, timeout: int = 30) -> Self:
         """Start the broker, and return when it serves clients. Raises TimeoutError after ``timeout`` seconds."""
         self.env.setdefault("WALRUS_ADVERTISED_LISTENER", f"{self.get_docker_client().host()}:{self._host_port}")
+        if COPIES_LABEL in self._image_labels():
+            self.env.setdefault("WALRUS_ALLOW_FEWER_REPLICAS", "true")
         ready = LogMessageWaitStrategy(READY).with_poll_interval(POLL_S).with_startup_timeout(timeout)
         self.waiting_for(ready)
         return super().start()
+
+    def _image_labels(self) -> dict[str, str]:
+        images = self.get_docker_client().client.images
+        try:
+            return dict(images.get(self.image).labels)
+        except ImageNotFound:
+            return dict(images.pull(self.image).labels)
 
 
 def _free_port() -> int:
