@@ -79,6 +79,8 @@ class Relays:
     async def _relayed(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Raises NotSent, OutcomeUnknown."""
         others = self._others(node_id)
+        if not others:  # the last connection has closed since the caller looked
+            raise PeerUnreachable(f"there is no connection to node {node_id}, or to a node that could relay")
         relay = self._relay_to.get(node_id, -1)
         if relay not in others:
             relay = self._relay_to[node_id] = others[0]
