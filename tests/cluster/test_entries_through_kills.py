@@ -122,11 +122,11 @@ def kill_and_start(nodes: ClusterOfProcesses, chance: random.Random) -> None:
     time.sleep(chance.uniform(0.5, 1.5))
 
 
-def run(tmp_path: Path, rounds: int, seed: int) -> None:
+def run(tmp_path: Path, rounds: int, copies: int, seed: int) -> None:
     chance = random.Random(seed)
     with cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
-        topic = NewTopic(TOPIC, PARTITIONS, 1, config={"walrus.segment.entries": str(SEGMENT_ENTRIES)})
+        topic = NewTopic(TOPIC, PARTITIONS, copies, config={"walrus.segment.entries": str(SEGMENT_ENTRIES)})
         admin = nodes.admin(1)
         admin.create_topics([topic])[TOPIC].result(20)
         leaders = {partition.leader for partition in nodes.metadata(1).topics[TOPIC].partitions.values()}
@@ -161,10 +161,15 @@ def run(tmp_path: Path, rounds: int, seed: int) -> None:
         print(f"{rounds} rounds, {writer.sent} entries, {sum(map(len, reader.seen.values())) - writer.sent} read again")
 
 
-def test_a_few_kills_neither_lose_nor_duplicate_entries(tmp_path: Path) -> None:
-    run(tmp_path, 3, seed=1)
+EACH_FACTOR = pytest.mark.parametrize("copies", [-1, 1], ids=["three copies", "one copy"])
+
+
+@EACH_FACTOR
+def test_a_few_kills_neither_lose_nor_duplicate_entries(tmp_path: Path, copies: int) -> None:
+    run(tmp_path, 3, copies, seed=1)
 
 
 @pytest.mark.soak
-def test_thirty_rounds_of_kills_neither_lose_nor_duplicate_entries(tmp_path: Path) -> None:
-    run(tmp_path, 30, seed=2)
+@EACH_FACTOR
+def test_thirty_rounds_of_kills_neither_lose_nor_duplicate_entries(tmp_path: Path, copies: int) -> None:
+    run(tmp_path, 30, copies, seed=2)

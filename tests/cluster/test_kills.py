@@ -46,7 +46,7 @@ class Changes(threading.Thread):
                 self.refused += 1
 
     def _make(self, name: str) -> None:
-        topic = NewTopic(name, num_partitions=2, replication_factor=1)
+        topic = NewTopic(name, num_partitions=2)
         made = self._admin.create_topics([topic], operation_timeout=3, request_timeout=CALL_TIMEOUT_S)
         made[name].result(2 * CALL_TIMEOUT_S)
         self.made.add(name)

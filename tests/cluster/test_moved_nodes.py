@@ -18,7 +18,7 @@ TOPIC = "t"
 
 def create(nodes: ClusterOfProcesses, through: int) -> None:
     admin = nodes.admin(through)
-    topic = NewTopic(TOPIC, num_partitions=len(nodes.nodes), replication_factor=1)
+    topic = NewTopic(TOPIC, num_partitions=len(nodes.nodes))
     admin.create_topics([topic], operation_timeout=15, request_timeout=15)[TOPIC].result(30)
 
 
