@@ -132,8 +132,8 @@ class SharedSegments:
             self._rejoins.started(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
                 self._rejoins.forgive()
-            elif command.loss == Loss.ANY:  # a disk whose syncs fail registers again and again
-                self._rest(command.node_id)
+            elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
+                self._rest(command.node_id)  # a disk whose syncs fail registers again and again; a new one lost nothing
         self.failover.look()
         self._member_changes.look()
 

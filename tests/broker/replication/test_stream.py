@@ -202,3 +202,13 @@ async def test_the_open_segment_moves_to_the_assigned_nodes_and_off_a_leaving_on
         await nodes.has_members(2)
         assert await nodes.put(b"second") == 1
         assert await nodes.read() == {0: b"first", 1: b"second"}
+
+
+async def test_a_node_that_has_just_joined_takes_its_turn_in_the_rotation(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path, replica_rejoin_ms=600_000) as nodes:
+        await nodes.create(3, 1, 2, walrus_segment_entries="1")
+        await nodes.start(4)
+        await until(lambda: nodes[3].image.is_live(4) and nodes[3].cluster.has_stream(4))
+        await nodes.put(b"first")
+        await until(lambda: nodes.partition().open.id == 2)
+        assert nodes.partition().open.members == (4, 1, 2)
