@@ -25,6 +25,7 @@ OTHER_TEXTS = {
     "internal.listen": "[::1]:19093",
     "cluster.secret": "nobody may see this",
     "join": "10.0.0.1:9093,node2.example.com:9093",
+    "join.or.found": "true",
     "lease.ms": "5000",
     "lease.margin.ms": "1000",
     "http.listen": "127.0.0.1:0",
