@@ -40,7 +40,7 @@ def cluster(terminal: Terminal) -> Terminal:
 def test_a_cluster_rolls_over_drains_and_shrinks(cluster: Terminal) -> None:
     assert "node 3 leads" in cluster.run("\n".join(ROLL_OVER))
     assert "node 2 leads nothing" in cluster.run("\n".join(DRAIN))
-    ((remove, *_, removed),) = map(commands, snippets("docs/clusters.md", "console"))
+    (remove, *_, removed), _ = map(commands, snippets("docs/clusters.md", "console"))
     assert cluster.run(remove.removeprefix("$ ")).splitlines()[-1] == removed
 
 
