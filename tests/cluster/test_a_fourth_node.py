@@ -56,7 +56,7 @@ def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole
 ) -> None:
     with cluster(tmp_path, 3) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
-        topic = NewTopic("logs", 1, 1, config={"walrus.segment.entries": str(ENTRIES)})
+        topic = NewTopic("logs", 1, config={"walrus.segment.entries": str(ENTRIES)})
         admin.create_topics([topic])["logs"].result(PROCESS_PATIENCE_S)
         count = fill(nodes, 0, 4)
         three = state(nodes)["segment_leaders"]
