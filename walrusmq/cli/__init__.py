@@ -64,7 +64,7 @@ SECTIONS = {
     "Manage a cluster": {
         "nodes": Entry("walrusmq.cli.nodes", "Show the nodes of a cluster, and what they hold."),
         "node": Entry("walrusmq.cli.node", "Change the settings of nodes, or drain, remove or recover one."),
-        "state": Entry("walrusmq.cli.state", "Show the segments of a partition, and which nodes lead and hold each."),
+        "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and holders."),
         "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
         "dump": Entry("walrusmq.cli.dump", "Show and check the files of segments."),
     },
