@@ -10,9 +10,10 @@ from pathlib import Path
 import psutil
 import pytest
 from confluent_kafka import Consumer, Producer
-from confluent_kafka.admin import AdminClient
+from support.raw_client import RawClient
 from support.waiting import PROCESS_PATIENCE_S
 
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.testing import Broker, Cluster
 
 pytestmark = pytest.mark.slow
@@ -66,9 +67,10 @@ def shop(walrus_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> Iterator[
 
 
 def in_sync(broker: Broker) -> set[int]:
-    """The nodes that write the first partition, as a client sees them."""
-    admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers, **QUICK})
-    return set(admin.list_topics("orders", timeout=PROCESS_PATIENCE_S).topics["orders"].partitions[0].isrs)
+    """The nodes that write the first partition, as this node tells it. A stock client might ask an isolated one."""
+    with RawClient(broker.bootstrap_servers) as client:
+        (topic,) = client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="orders")]), 12).topics
+    return set(topic.partitions[0].isr_nodes)
 
 
 def test_clients_go_on_without_the_leader_the_coordinator_or_the_controller(
