@@ -216,7 +216,8 @@ class Checks:
         what = f"appends {record} to {topic.name}/{index}:{segment_id} in epoch {epoch}"
         machine.note(what)
         self._world.record_appended(machine)
-        if not self._world.faults.may_be_misjudged(machine):
+        # a node that stops ends its own session, and may append until it has learned that this took effect
+        if not (self._world.faults.may_be_misjudged(machine) or machine.node.is_stopping):
             if not self.image.is_live(node_id):
                 self.fail(LEASE, f"node {node_id} {what}")
             if (opened.id, opened.leader) != (segment_id, node_id):
