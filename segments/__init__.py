@@ -2,7 +2,7 @@
 
 - Appending: ``append_queue`` is the entry point. ``preparation`` unpacks, ``partition`` checks the ``lease`` and
   writes, and ``commit`` runs ``sync_rounds``, in which many partitions share a sync of the ``journal``.
-  ``slow_writes`` and ``full_disk`` deal with a disk that stalls or refuses.
+  The ``acknowledged_log`` says when a batch counts. ``slow_writes`` and ``full_disk`` deal with a failing disk.
 - Following: ``follower_logs`` has a ``follower_log`` for each open segment of another leader. ``offers`` has the next.
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
 - Sealing: ``thresholds`` says when, and ``sealing`` does it. The segment joins the ``chain``, and the metadata records

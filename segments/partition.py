@@ -1,4 +1,4 @@
-"""One partition on the node that leads it: appends to the open segment, their acknowledgement, the next segment.
+"""One partition on the node that leads it: appends to the open segment, and the change to the next one.
 
 An append has three steps: `validate` checks the batch and gives it its offsets, the batch is written, and
 `finish_append` makes it part of the log. Only the first step and the disk can refuse a batch. All calls are made on the
@@ -7,17 +7,15 @@ event loop's thread, and most are synchronous.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple, Protocol, final
+from typing import NamedTuple, final
 
 from walrusmq.protocol.errors import (
     InvalidTimestamp,
     KafkaError,
     KafkaStorageError,
     MessageTooLarge,
-    NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
     UnknownTopicOrPartition,
 )
@@ -32,22 +30,19 @@ from walrusmq.protocol.records.header import (
     set_log_append_time,
 )
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.segments.acknowledged_log import AcknowledgedLog
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.lease import ENDLESS
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Producers, Snapshot
 from walrusmq.segments.log.recovery import Recovery
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
-from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.preparation import time_to_check
 from walrusmq.segments.reading import ReadEnds
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
 from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
-
-logger = logging.getLogger("walrusmq.segments")
 
 SLOW_WRITE_S = 0.05
 """A write that held the event loop for longer is counted: heartbeats and other clients waited for it."""
@@ -77,51 +72,20 @@ ValidatedBatch = tuple[int, int, int, int, int, int, int]
 log append time, and the producer's id, epoch and first sequence number."""
 
 
-Mark = tuple[int, int, int]
-"""A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
-
-
-class Followers(Protocol):
-    """The other members of a shared segment, as its leader sees them."""
-
-    copied: Mark
-    """How far all of them have acknowledged the log. They call `Partition.raise_high_watermark` when it moves."""
-
-    def send(self, batch: memoryview) -> None:
-        """Send them the batch that has just become the log's last."""
-
-    def report_failed_sync(self) -> None:
-        """Have the segment fenced. They may have acknowledged batches that the leader has lost."""
-
-    def close(self) -> None:
-        """The segment was sealed or fenced."""
-
-
-class Partition(PartitionLog):
+class Partition(AcknowledgedLog):
     """Made by `SegmentStore.open_partition`."""
 
     __slots__ = (
         "_after_max_ms",
         "_before_max_ms",
-        "_flush_offset",
-        "_for_followers",
-        "_is_deleted",
         "_lease",
         "_max_message_bytes",
         "_never_syncs",
         "_stamps",
-        "_syncs_each",
-        "_why_gone",
-        "acknowledgements",
-        "followers",
-        "is_gone",
-        "is_held",
-        "is_open",
         "next_producers",
         "on_full",
         "recovery",
         "sealed",
-        "takes_directly",
         "thresholds",
     )
 
@@ -139,15 +103,6 @@ class Partition(PartitionLog):
     ) -> None:
         super().__init__(shared, topic, topic_id, index, config, chain, log, producers, log_start_offset)
         self._lease = shared.lease
-        self.is_open = True
-        """Whether the open segment takes appends."""
-        self.takes_directly = False
-        """Whether a producer's batch may go to `append_fields` at once.
-
-        `AppendQueue` sets it when an append wasn't blocked. Anything that could block the next one clears it.
-        """
-        self.is_gone = self._is_deleted = False
-        self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.on_full: Callable[[Partition, str], object] | None = None
         """Called when a rollover is urgent.
 
@@ -160,13 +115,6 @@ class Partition(PartitionLog):
         """The metadata of the open segment once `seal` (in `sealing`) has found it."""
         self.next_producers: Snapshot | None = None
         """The producer state at the next segment's first offset, if `seal` couldn't write it."""
-        self.followers: Followers | None = None
-        """Set for each shared segment, before its first append."""
-        self.is_held = False
-        """Whether batches must wait, because a follower is far behind."""
-        self.acknowledgements = Acknowledgements()
-        self._for_followers = Acknowledgements()
-        self._flush_offset = log.end_offset
         self.config = config
 
     @property
@@ -189,11 +137,6 @@ class Partition(PartitionLog):
         self.thresholds = Thresholds(config, self.log)
         if self in self.shared.refused_writes:
             self.thresholds.ms = AT_ONCE
-
-    @property
-    def may_be_deposed(self) -> bool:
-        """Whether another member may have taken over. This node's ends and groups would then be out of date."""
-        return self.followers is not None and not self._lease.is_valid
 
     def append(self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER) -> Appended:
         """Write one batch, as a producer sent it, at the end; its base offset and epoch are patched in place.
@@ -295,8 +238,8 @@ class Partition(PartitionLog):
         *_, producer_id, epoch, sequence = validated
         self.shared.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
-        if self.followers is not None and self.is_open and self.on_full is not None:
-            self.on_full(self, "replica_lost")
+        if self.followers is not None and self.is_open:
+            self._ask_for_rollover("replica_lost")
         refusal = KafkaStorageError(f"{self} couldn't be written, and none of the batch was stored: {error}")
         if producer_id >= 0:
             self.producers.refuse(producer_id, epoch, sequence, refusal, now_ms)
@@ -309,69 +252,9 @@ class Partition(PartitionLog):
             if header.producer_id >= 0:
                 self.producers.refuse(header.producer_id, header.producer_epoch, header.base_sequence, error, now_ms)
 
-    def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
-        """Like `when_synced`. In a shared segment, wait until all members have acknowledged that much."""
-        if self.followers is None:
-            self.when_synced(end_offset, callback)
-        elif end_offset <= self.high_watermark:
-            callback(None)
-        else:
-            self._for_followers.add(end_offset, callback)
-
-    def raise_high_watermark(self) -> None:
-        """In a shared segment: move it to the lowest end that all members have acknowledged."""
-        assert self.followers is not None
-        log, lowest = self.log, self.followers.copied
-        if self._syncs_each and log.synced_offset < lowest[0]:
-            lowest = log.synced_offset, log.synced_position, log.synced_max_timestamp
-        self._acknowledge(lowest)
-
-    def _acknowledge(self, mark: Mark) -> None:
-        if mark[0] > self.high_watermark:
-            self.high_watermark, self.high_position, self.high_timestamp = mark
-            self._for_followers.release(mark[0])
-            if self._watchers:
-                self.notify()
-
-    def was_sealed(self, sealed: SealedSegment) -> None:
-        """The seal of a shared segment is recorded: enough nodes hold all of it, though a member may not."""
-        if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
-            self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
-
-    def give_up_waiting(self, error: KafkaError) -> None:
-        """Answer the producers of the batches that not all members have. Those stay, and may become visible."""
-        self._for_followers.fail(error)
-
-    def _end_stream(self) -> None:
-        followers, self.followers, self.is_held = self.followers, None, False
-        if followers is not None:
-            followers.close()
-
-    def when_synced(self, end_offset: int, callback: Acknowledged) -> None:
-        """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
-
-        It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
-        """
-        if self.is_gone:
-            callback(self.unacknowledged())
-        elif end_offset <= self.log.synced_offset:
-            callback(None)
-        elif self.log.is_rewound or (self.followers is not None and self.log.sync_error is not None):
-            callback(self.unacknowledged())
-        else:
-            self.acknowledgements.add(end_offset, callback)
-
     def rollover_due(self, now_ms: int) -> str | None:
         """`entries`, `bytes` or `age`: the threshold that the open segment has reached, if any."""
         return self.thresholds.due(self.log, now_ms)
-
-    def stop(self) -> None:
-        """Permanently stop appends to the open segment."""
-        self.is_open = self.takes_directly = False
-
-    def sync_soon(self) -> None:
-        """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
-        self.shared.commit.request(self.log, self._synced)
 
     def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         """The rollover was recorded: `segment` takes the appends from now on. None: the empty one left the chain."""
@@ -419,20 +302,6 @@ class Partition(PartitionLog):
     def _stopped(self) -> KafkaError:
         return self.gone() if self.is_gone else SegmentStopped(f"the open segment of {self} is being sealed")
 
-    def gone(self) -> KafkaError:
-        """The error for clients that still use this node."""
-        return self._why_gone(f"{self} isn't led by this node any more")
-
-    def unacknowledged(self) -> KafkaError:
-        """The error for a written batch after a failed sync, or after the partition has gone.
-
-        Unless its topic was deleted, the batch may still be in the file. So the error doesn't say "not written".
-        """
-        if self._is_deleted:
-            return self.gone()
-        cause = f"{self} was closed" if self.is_gone else f"a sync of {self} failed"
-        return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
-
     def _without_lease(self, batch: memoryview, now_ms: int) -> KafkaError:
         """The error for an expired lease: another node may lead the segment by now."""
         error = NotLeaderOrFollower(f"this node can't append to {self} until a controller answers it")
@@ -448,8 +317,12 @@ class Partition(PartitionLog):
             raise
 
     def _mark_open_log_suspect(self) -> None:
-        if self.is_open and self.on_full is not None:
-            self.on_full(self, "recovery")
+        if self.is_open:
+            self._ask_for_rollover("recovery")
+
+    def _ask_for_rollover(self, reason: str) -> None:
+        if self.on_full is not None:
+            self.on_full(self, reason)
 
     def _passed_threshold(self, now_ms: int) -> None:
         if self.thresholds.ms == AT_ONCE:
@@ -462,8 +335,7 @@ class Partition(PartitionLog):
             return
         if self.log.end_offset - self.log.segment.first_offset >= MAX_ENTRIES:
             self.stop()
-        if self.on_full is not None:
-            self.on_full(self, reason)
+        self._ask_for_rollover(reason)
 
     def _first_written(self, now_ms: int) -> None:
         """The first batch of the open segment was written, or the first after the disk had refused one."""
@@ -489,76 +361,3 @@ class Partition(PartitionLog):
                 )
 
         self.when_synced(point.end_offset, synced)
-
-    def _sync_later(self, end_offset: int) -> bool:
-        """Schedule a sync, and return whether the batch is acknowledged. It waits only if `flush.messages` says so."""
-        config = self._config
-        log = self.log
-        if end_offset - self._flush_offset >= config.flush_messages:
-            self._flush_offset = end_offset
-            self.shared.commit.request(log, self._synced)
-            return False
-        if config.durability is Durability.INTERVAL:
-            self.shared.commit.request_later(log, self._synced)
-        if config.flush_ms != FOREVER:
-            self.shared.commit.request_within(log, self._synced, config.flush_ms)
-        return True
-
-    def _synced(self, sync: LogSync) -> None:
-        """On the loop: the commit thread is done with a sync of one of our logs."""
-        log = self.log
-        if sync.log is not log or self.is_gone:
-            return
-        if sync.error is not None:
-            self._sync_failed(sync.error)
-            return
-        if sync.end_offset < log.synced_offset:  # an urgent sync has overtaken it
-            return
-        log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
-        self._flush_offset = max(self._flush_offset, sync.end_offset)
-        if self.followers is not None:
-            self.raise_high_watermark()
-            self.acknowledgements.release(sync.end_offset)
-            return
-        has_moved = sync.end_offset > self.high_watermark
-        if has_moved:
-            self.high_watermark = sync.end_offset
-            self.high_position, self.high_timestamp = sync.position, sync.max_timestamp
-        self.acknowledgements.release(sync.end_offset)
-        if has_moved and self._watchers:
-            self.notify()
-
-    def _sync_failed(self, error: OSError) -> None:
-        """Handle a failed sync. The kernel may have dropped pages, so nothing after the last synced end is reliable."""
-        log = self.log
-        if log.is_rewound:
-            return
-        if self.followers is not None:
-            logger.error("%s: a sync failed (%s): the other members of its open segment take over", self, error)
-            self.stop()
-            self.acknowledgements.fail(self.unacknowledged())
-            self.followers.report_failed_sync()
-            return
-        if log.has_final_end:
-            logger.error("%s: a sync failed (%s): the segment being sealed may be damaged", self, error)
-            return
-        logger.error(
-            "%s: a sync failed (%s): the open segment ends at its last synced offset, %d, instead of %d",
-            self,
-            error,
-            log.synced_offset,
-            log.end_offset,
-        )
-        # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
-        unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_end
-        if unanswered is not None:
-            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.shared.clock.now_ms())
-        log.rewind()
-        self.unreadable = None  # its offsets may be reused for other records
-        self.stop()
-        if self.high_watermark > log.end_offset:
-            self.high_watermark = log.end_offset
-            self.high_position = log.position
-        self.acknowledgements.fail(self.unacknowledged())
-        if self.on_full is not None:
-            self.on_full(self, "recovery")

@@ -39,7 +39,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 
 class PartitionLog(ABC):
-    """Reads, lookups and removals. `Partition` adds appends."""
+    """Reads, lookups and removals. `AcknowledgedLog` adds syncs, and `Partition` appends."""
 
     __slots__ = (
         "_config",

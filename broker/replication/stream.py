@@ -17,8 +17,9 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.progress import Frame, Progress
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
+from walrusmq.segments.acknowledged_log import Mark
 from walrusmq.segments.append_queue import AppendQueue
-from walrusmq.segments.partition import Mark, Partition
+from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.replication")
 
