@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Set
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from walrusmq.broker.cluster.errors import DecommissionInProgress, LastVoter, NoMajorityLeft, RemovedFromCluster
 from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost_with
@@ -96,6 +96,9 @@ class Removal:
         self._marks = LeavingMarks(parts, self._tasks)
         self._is_deciding = asyncio.Lock()
         self._is_changing = False
+        self._proposed: dict[int, str] = {}
+        """The nodes whose removal this one has proposed, with what is lost."""
+        self._image.subscribe(self._log_removal)
 
     async def stop(self) -> None:
         """Cancel all tasks."""
@@ -194,12 +197,19 @@ class Removal:
                 raise DecommissionInProgress(f"node {node_id} hasn't been declared dead yet")
             else:
                 await self._check_live(node_id)
+            self._proposed[node_id] = lost
             await self._propose(node_id, incarnation, loses_records=bool(lost))
-        if lost:
+        return RemoveNodeResponse()
+
+    def _log_removal(self, index: int, command: Any, result: Any) -> None:
+        """Follows the image, because a proposal may take effect though it has failed, or nobody waits for it."""
+        if not isinstance(command, UnregisterNode | RemoveNode) or command.node_id not in self._proposed:
+            return
+        node_id, lost = command.node_id, self._proposed.pop(command.node_id)
+        if lost and isinstance(command, RemoveNode) and command.loses_records:
             logger.error("node %d was removed from the cluster, with the only copy of %s", node_id, lost)
         elif node_id != self._me.node_id:  # a removed node logs its own removal
             logger.warning("node %d was removed from the cluster", node_id)
-        return RemoveNodeResponse()
 
     async def _check_dead(self, request: RemoveNodeRequest) -> str:
         """What will be lost. Raises NodeInUse if that wasn't asked for, DecommissionInProgress if it is too early."""

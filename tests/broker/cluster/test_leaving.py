@@ -12,6 +12,8 @@ from support.reading import read_compacted
 from support.waiting import until
 
 from walrusmq.broker.cluster import leaving
+from walrusmq.broker.metadata.commands import RemoveNode
+from walrusmq.consensus.errors import ProposalUncertain
 from walrusmq.protocol.errors import ErrorCode
 
 pytestmark = pytest.mark.slow
@@ -59,6 +61,29 @@ async def test_a_partition_that_waits_for_its_only_witness_goes_on_once_that_is_
         await nodes.has_members(1, 2)
         assert await nodes.put(b"new") > 1
         assert list((await nodes.read()).values()) == [b"old", b"new"]
+
+
+async def test_lost_records_are_logged_even_if_the_removal_seemed_to_fail(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path, lease_ms=1500) as nodes:
+        await nodes.create(3)
+        await nodes.put(b"only copy")
+        await nodes.kill(3)
+        await until(lambda: any(others(node).controller.has_no_lease(3) for node in nodes.values()))
+        controller = nodes[nodes[1].log.leader]
+        propose = controller.proposer.propose
+
+        async def propose_in_doubt(command: object) -> object:
+            result = await propose(command)
+            if isinstance(command, RemoveNode):
+                raise ProposalUncertain("the answer came too late")
+            return result
+
+        monkeypatch.setattr(controller.proposer, "propose", propose_in_doubt)
+        await controller.cluster.remove_node(3, loses_records=True)
+        assert 3 in controller.image.removed_nodes
+        assert caplog.text.count("node 3 was removed from the cluster, with the only copy of") == 1
 
 
 async def test_a_live_node_stays_once_nobody_asks_for_its_removal(
