@@ -98,7 +98,8 @@ class FollowerLogs:
                 is_doubted = await shared.background.run(scan.scan_prefix)
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
                 if is_doubted and is_member:  # first, because the cut removes the evidence
-                    logger.error("%s (%s) is damaged: other copies replace it", log.file.path, log.folder.topic)
+                    path, topic = log.file.path, log.folder.topic
+                    logger.error("%s (%s) is damaged or missing: other copies replace it", path, topic)
                     await self.report_loss()
                 self._check_open(key, segment)
                 await shared.background.run(partial(scan.cut_to_prefix, is_kept=is_doubted))

@@ -237,16 +237,10 @@ class LogRecovery:
         segment = self._log.segment
         point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
         if point is not None and point.position > end:
-            logger.error(
-                "%s (%s) has %d bytes, and %d were synced: entries up to offset %d are lost. If there is a copy of the"
-                " file, put it back and start again",
-                self._path,
-                self._folder.topic,
-                end,
-                point.position,
-                point.end_offset - 1,
+            self._note_lost(
+                f"has {end} bytes, and {point.position} were synced: entries up to offset {point.end_offset - 1} "
+                "are lost"
             )
-            self.recovery.has_lost = True
             self._synced_offset = point.end_offset
             return None
         return point
@@ -256,14 +250,14 @@ class LogRecovery:
         folder, segment = self._folder, self._log.segment
         if self._has_lost_power or not folder.had_log(segment.id):
             return
-        logger.error(
-            "%s (%s) is gone, with all its records: the partition continues at offset %d. If there is a copy of the "
-            "file, put it back and start again",
-            self._path,
-            folder.topic,
-            segment.first_offset,
-        )
+        self._note_lost(f"is gone, with all its records: the partition continues at offset {segment.first_offset}")
+
+    def _note_lost(self, what: str) -> None:
+        """A shared segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""
         self.recovery.has_lost = True
+        if not self._log.segment.is_shared:
+            advice = "If there is a copy of the file, put it back and start again"
+            logger.error("%s (%s) %s. %s", self._path, self._folder.topic, what, advice)
 
     def _load_producers(self) -> None:
         if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):

@@ -202,3 +202,18 @@ async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without
         assert min(image.led_counts[1], image.led_counts[2]) > 120
         assert not image.sealed_segment_count
         assert not list(tmp_path.glob("*/topics/*/*.log"))  # noqa: ASYNC240
+
+
+async def test_a_member_whose_copy_is_gone_doesnt_say_that_records_are_lost(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"kept")
+        await nodes.kill(1, 2, 3)
+        nodes.log_path(3).unlink()
+        await nodes.start(1, 3)
+        await nodes.has_members(1, 3)
+        assert await nodes.read() == {0: b"kept"}
+        assert "other copies replace it" in caplog.text
+        assert "put it back" not in caplog.text
