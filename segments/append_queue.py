@@ -198,7 +198,8 @@ class AppendQueue:
     def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
         line = self._lines.setdefault(partition, _PartitionQueue(partition))
-        line.refusal = partial(kind, why)
+        # a client that is told anything else would keep trying here
+        line.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
         self._soon(line)
 
     async def stop(self) -> None:

@@ -23,7 +23,7 @@ from walrusmq.broker.handlers.fetch_sessions import (
 )
 from walrusmq.broker.server.handling import FETCH_KEY, handles, handles_long
 from walrusmq.broker.server.response_writer import release as release_parts
-from walrusmq.protocol.errors import ErrorCode, KafkaError, OffsetOutOfRange
+from walrusmq.protocol.errors import ErrorCode, KafkaError, NotLeaderOrFollower, OffsetOutOfRange
 from walrusmq.protocol.messages.fetch import (
     EpochEndOffset,
     FetchableTopicResponse,
@@ -305,6 +305,8 @@ class Fetch:
         partition.check_leader_epoch(requested.current_leader_epoch)
         if requested.last_fetched_epoch >= 0 and self._diverges(partition, requested, data):
             return False
+        if requested.fetch_offset >= partition.high_watermark and partition.may_be_deposed:
+            raise NotLeaderOrFollower(f"no controller answers, so another node may have more of {partition}")
         has_more = not minimum_one and requested.fetch_offset < partition.high_watermark
         if left > 0 or minimum_one:
             region = partition.read(requested.fetch_offset, min(requested.max_bytes, left), minimum_one)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterable
+import copy
+from collections.abc import Coroutine, Iterable, Sequence
 from typing import Any, TypeAlias
 
 from walrusmq.broker.handlers.addresses import controller_for_clients, node_addresses
 from walrusmq.broker.handlers.authorized_operations import CLUSTER_OPERATIONS, NOT_ASKED_FOR, TOPIC_OPERATIONS
-from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.partition_placement import Placements
+from walrusmq.broker.handlers.context import Context, NodeAddress
+from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
@@ -52,7 +53,11 @@ def metadata(request: MetadataRequest, context: Context) -> EncodedResponse | Co
     requested = request.topics
     if requested is None or (context.api_version == 0 and not requested):
         kept = context.node.encoded_responses.get(_key(request, context, None))
-        return _all_topics(request, context) if kept is None or context.node.failovers.is_possible else kept
+        return (
+            _all_topics(request, context)
+            if kept is None or context.node.failovers.is_possible or _is_cut_off(context)
+            else kept
+        )
     return _wanted_topics(request, requested, context)
 
 
@@ -157,7 +162,7 @@ async def _known_topics(
     is_kept = sum(len(topic.partitions) for topic in topics) >= MIN_PARTITIONS_TO_KEEP and all(
         image.is_live(leader) for leader in image.led_counts
     )
-    if not is_kept:
+    if not is_kept or _is_cut_off(context):
         return await _respond(request, context, await _entries(context, topics))
     key = _key(request, context, None if is_all else tuple(topic.id for topic in topics))
     kept = node.encoded_responses.get(key)
@@ -184,6 +189,8 @@ async def _wait_for_failovers(context: Context, topics: list[TopicImage]) -> Non
 
 async def _respond(request: MetadataRequest, context: Context, topics: list[MetadataResponseTopic]) -> MetadataResponse:
     addresses = node_addresses(context, (topic.topic_id for topic in topics) if request.topics else ())
+    if _is_cut_off(context):
+        topics, addresses = await _without_this_leader(context, topics, addresses)
     if request.include_topic_authorized_operations:
         topics = [_with_operations(topic) async for topic in context.slicer.each(topics)]
     return MetadataResponse(
@@ -198,6 +205,35 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
         if request.include_cluster_authorized_operations
         else NOT_ASKED_FOR,
     )
+
+
+def _is_cut_off(context: Context) -> bool:
+    """Whether no controller answers this node, while the client could turn to another."""
+    return not context.node.store.shared.lease.is_valid and context.only_broker() is None
+
+
+async def _without_this_leader(
+    context: Context, topics: list[MetadataResponseTopic], addresses: Sequence[NodeAddress]
+) -> tuple[list[MetadataResponseTopic], Sequence[NodeAddress]]:
+    """Disown the shared segments, which other members may have taken over.
+
+    Clients keep asking a node that they are connected to. So it leaves itself out, unless it still leads something.
+    """
+    me, image = context.node.me.node_id, context.node.image
+    entries, has_disowned, still_leads = [], False, False
+    async for topic in context.slicer.each(topics):
+        known, partitions = image.topics.get(topic.topic_id), []
+        async for each in context.slicer.each(topic.partitions):
+            partitions.append(each)
+            if each.leader_id == me and known is not None and known.partitions[each.partition_index].open.is_shared:
+                partitions[-1], has_disowned = copy.copy(each), True
+                partitions[-1].error_code, partitions[-1].leader_id = ErrorCode.LEADER_NOT_AVAILABLE, NO_LEADER
+            else:
+                still_leads |= each.leader_id == me
+        entries.append(copy.copy(topic))
+        entries[-1].partitions = partitions
+    others = [address for address in addresses if address.node_id != me]
+    return entries, others if others and has_disowned and not still_leads else addresses
 
 
 def _with_operations(topic: MetadataResponseTopic) -> MetadataResponseTopic:

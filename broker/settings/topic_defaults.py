@@ -41,8 +41,8 @@ class TopicDefaults:
     default_replication_factor: int = kafkas(
         Integer(1, 32767),
         1,
-        "The number of copies for new topics. If unset: three, or one on each node of a smaller cluster, and more as "
-        "it grows.",
+        "The number of copies for new topics, if you set it. Otherwise they get three, or one on each node of a "
+        "smaller cluster, and more as it grows.",
     )
     offsets_topic_replication_factor: int = kafkas(
         Short(1),
@@ -61,7 +61,7 @@ class TopicDefaults:
         "min.insync.replicas",
         Integer(1),
         1,
-        "Refuse records unless this many nodes can store them. If unset: 2 from three copies on, and otherwise 1. "
+        "Refuse records unless this many nodes can store them. Unless you set it, it is 2 from three copies on. "
         "It never exceeds the copies that the cluster has nodes for.",
     )
     unclean_leader_election_enable: bool = default_of(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import threading
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from support.raw_client import RawClient
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -137,6 +138,25 @@ def test_clients_go_on_while_a_link_is_cut_or_the_leader_is_isolated(walrus_clus
         shop.check()
     cluster.wait_for_copies()
     shop.check()
+
+
+def test_clients_that_only_know_an_isolated_leader_find_the_next_one(walrus_cluster: Cluster) -> None:
+    walrus_cluster.create_topic("orders")
+    leader = walrus_cluster.leader("orders")
+    config = {"bootstrap.servers": leader.bootstrap_servers, "log_level": 2}
+    producer = Producer({**config, "enable.idempotence": True})
+    consumer = Consumer({**config, "group.id": "billing", "enable.auto.commit": False})
+    consumer.assign([TopicPartition("orders", 0, 0)])
+
+    def arrives(value: bytes) -> bool:
+        producer.produce("orders", value)
+        message = consumer.poll(PROCESS_PATIENCE_S)
+        return message is not None and message.value() == value and producer.flush(PROCESS_PATIENCE_S) == 0
+
+    with contextlib.closing(consumer):
+        assert arrives(b"before")
+        with walrus_cluster.isolate(leader):
+            assert arrives(b"meanwhile")
 
 
 def test_the_whole_cluster_pauses_dies_and_comes_back_in_any_order(walrus_cluster: Cluster, shop: Shop) -> None:
