@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Coroutine, Iterable
 from typing import Any, TypeAlias
 
 from walrusmq.broker.handlers.addresses import controller_for_clients, node_addresses
@@ -213,8 +213,8 @@ def _is_cut_off(context: Context) -> bool:
 
 
 async def _without_this_leader(
-    context: Context, topics: list[MetadataResponseTopic], addresses: Sequence[NodeAddress]
-) -> tuple[list[MetadataResponseTopic], Sequence[NodeAddress]]:
+    context: Context, topics: list[MetadataResponseTopic], addresses: list[NodeAddress]
+) -> tuple[list[MetadataResponseTopic], list[NodeAddress]]:
     """Disown the shared segments, which other members may have taken over.
 
     Clients keep asking a node that they are connected to. So it leaves itself out, unless it still leads something.
