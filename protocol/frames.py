@@ -49,6 +49,8 @@ class FileHandle(Protocol):
     """An open file that may be closed under a reader unless it is pinned."""
 
     fd: int
+    has_failed: bool
+    """Set by a reader that couldn't get a region's bytes."""
 
     def pin(self) -> None:
         """Keep the file open until the matching ``unpin``."""

@@ -96,6 +96,9 @@ def cut_region(
     if not (minimum_one or file.may_be_pinned):
         return None
     handle = file.open()
+    if handle.has_failed:  # regions are sent unread, so this is the only way to learn of it
+        handle.has_failed = False
+        raise KafkaStorageError(f"{file.path} has lost bytes, or can't be read")
     size = 0
     if start is None:
         base_offset, start = index.floor(offset)

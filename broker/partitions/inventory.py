@@ -125,6 +125,9 @@ class Inventory:
                 result.sealed.leader == self._parts.me.node_id and self._store.holds(result.sealed)
             ):
                 self._changed(command, [result.sealed])
+            case RolloverSegment() if result.sealed.size_bytes and len(result.sealed.members) > 1:
+                # the leader's own file may have been deleted while it was open
+                self._add(SegmentName(command.topic_id, command.partition, result.sealed.id), ())
             case SetHolders():
                 self._changed(command, [result.old])
             case MoveSegment():

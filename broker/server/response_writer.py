@@ -306,9 +306,11 @@ class ResponseWriter:
         try:
             data = os.pread(region.handle.fd, min(region.size, size), region.position)
         except OSError as error:
+            region.handle.has_failed = True
             self._client.drop(f"a log file couldn't be read: {error}")
             return None
         if not data:
+            region.handle.has_failed = True
             self._client.drop("a log file ended before its region did")
             return None
         self._has_left(region, len(data))

@@ -15,7 +15,7 @@ from walrusmq.runtime.files import Files
 class OpenFile:
     """One descriptor. It closes when the pool has released it and no pin is left."""
 
-    __slots__ = ("_is_dropped", "_pins", "_pool", "fd", "was_used")
+    __slots__ = ("_is_dropped", "_pins", "_pool", "fd", "has_failed", "was_used")
 
     def __init__(self, pool: HandlePool, fd: int) -> None:
         self._pool = pool
@@ -23,6 +23,8 @@ class OpenFile:
         self._is_dropped = False
         self.fd = fd
         """The descriptor; -1 once it is closed."""
+        self.has_failed = False
+        """See `FileHandle.has_failed`."""
         self.was_used = False
         """Set by each use after the first, cleared by the pool when it looks for one to close."""
 
