@@ -67,7 +67,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
 
     async with Admin(bootstrap) as admin:
         found = await admin.describe_topics()
-        copies = {} if quiet and not as_json else await find_copies(admin, found)
+        copies = await find_copies(admin, found) if as_json else {}
     if as_json:
         rows = [
             {"topic": each.name, "partitions": len(each.partitions), "replicas": copies[each.name].count}
@@ -78,8 +78,7 @@ async def list_topics(quiet: bool, as_json: bool, bootstrap: str) -> None:
         for each in found:
             tell(each.name)
     elif found:
-        cells = [(each.name, str(len(each.partitions)), str(copies[each.name].count)) for each in found]
-        show_table(("TOPIC", "PARTITIONS", "REPLICAS"), cells)
+        show_table(("TOPIC", "PARTITIONS"), [(each.name, str(len(each.partitions))) for each in found])
     else:
         click.echo("There are no topics. Create one: walrusmq topics create NAME", err=True)
 
