@@ -73,6 +73,10 @@ WITHOUT_LOG_START = (
 @handles(ProduceRequest)
 def produce(request: ProduceRequest, context: Context) -> Any:
     """Append each batch whose partition this node leads. The others get an error."""
+    led = context.node.led
+    if led.forwarded and led.could_overtake(context.connection.sender):
+        copy_batches(request)
+        return produce_in_turns(request, context)
     response = PendingProduce(request.acks, context)
     for _ in append_each(request, response, context):
         pass
@@ -81,10 +85,24 @@ def produce(request: ProduceRequest, context: Context) -> Any:
 
 @handles_long(ProduceRequest)
 async def produce_in_turns(request: ProduceRequest, context: Context) -> Any:
-    """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files."""
+    """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files.
+
+    The connection's forwarded batches go first, because their partition may come back to this node at any moment.
+    """
+    forwarded = context.node.led.forwarded.get(context.connection.sender)
+    if forwarded is not None:
+        await forwarded.settled.wait()
     response = PendingProduce(request.acks, context)
     await context.slicer.run(append_each(request, response, context))
     return response.outcome(request.timeout_ms)
+
+
+def copy_batches(request: ProduceRequest) -> None:
+    """Take the batches out of the receive buffer, which the next read overwrites."""
+    for topic in request.topic_data:
+        for data in topic.partition_data:
+            if data.records is not None:
+                data.records = memoryview(bytearray(data.records))
 
 
 def append_each(request: ProduceRequest, answer: PendingProduce, context: Context) -> Steps[None]:

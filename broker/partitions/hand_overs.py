@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -66,6 +66,17 @@ class Successor:
         """Why it refused a request. All later ones get the same error."""
 
 
+class Forwarded:
+    """One sender's forwarded batches that have no outcome yet."""
+
+    __slots__ = ("counts", "settled")
+
+    def __init__(self) -> None:
+        self.counts: Counter[Successor] = Counter()
+        self.settled = asyncio.Event()
+        """Set once each has its outcome."""
+
+
 class HandOvers:
     """Used on the event loop. Each partition's batches are sent in order."""
 
@@ -79,6 +90,8 @@ class HandOvers:
         self._tasks = Tasks(logger)
         self._successors: dict[tuple[bytes, int], Successor] = {}
         self._passed_on_bytes = 0
+        self.forwarded: dict[int, Forwarded] = {}
+        """By sender."""
 
     def begin(self, partition: Partition, leader: int, applied_index: int, waiting: list[HandedOver]) -> None:
         """Forward the queued batches to ``leader``, and report each outcome."""
@@ -87,6 +100,7 @@ class HandOvers:
         self.earlier.note_refusals(partition)
         for each in waiting:
             self.earlier.note(*key, each.batch)
+            self._count(successor, each.sender)
         asyncio.get_running_loop().call_later(PASS_ON_S, self._forget, key, successor)
         self._send_waiting(successor)
 
@@ -101,6 +115,7 @@ class HandOvers:
         if successor.error is not None or self._passed_on_bytes + size > MAX_PASSED_ON_BYTES:
             raise NotLeaderOrFollower(f"node {successor.leader} leads {successor.partition} now: nothing was written")
         self._passed_on_bytes += size
+        self._count(successor, sender)
 
         def answered(outcome: Appended | KafkaError) -> None:
             self._passed_on_bytes -= size
@@ -115,6 +130,19 @@ class HandOvers:
         """Cancel the work in progress."""
         await self._tasks.end()
         await self.earlier.stop()
+
+    def _count(self, successor: Successor, sender: int) -> None:
+        if sender not in self.forwarded:
+            self.forwarded[sender] = Forwarded()
+        self.forwarded[sender].counts[successor] += 1
+
+    def _settle(self, successor: Successor, sender: int) -> None:
+        counts = self.forwarded[sender].counts
+        counts[successor] -= 1
+        if not counts[successor]:
+            del counts[successor]
+        if not counts:
+            self.forwarded.pop(sender).settled.set()
 
     def _forget(self, key: tuple[bytes, int], successor: Successor) -> None:
         if self._successors.get(key) is successor:
@@ -133,6 +161,8 @@ class HandOvers:
         outcomes = await self._outcomes(successor, batches)
         successor.unanswered -= 1
         self._send_waiting(successor)
+        for each in batches:
+            self._settle(successor, each.sender)
         for each, outcome in zip(batches, outcomes, strict=True):
             each.done(outcome)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
@@ -27,7 +27,7 @@ from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, Top
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.hand_overs import HandOvers, Successor
+from walrusmq.broker.partitions.hand_overs import Forwarded, HandOvers, Successor
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
 from walrusmq.broker.settings import Settings
@@ -162,6 +162,22 @@ class LedPartitions:
     def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done) -> None:
         """Forward a batch to the new leader. ``done`` gets the outcome. Raises NotLeaderOrFollower."""
         self._hand_overs.pass_on(successor, batch, sender, done)
+
+    @property
+    def forwarded(self) -> Mapping[int, Forwarded]:
+        """The forwarded batches that have no outcome yet, by sender."""
+        return self._hand_overs.forwarded
+
+    def could_overtake(self, sender: int) -> bool:
+        """Whether the sender's next batch could take a shorter way than one that is still being forwarded.
+
+        That happens when a partition comes back to this node, even if it has moved on again.
+        """
+        for successor in self.forwarded[sender].counts if sender in self.forwarded else ():
+            key = successor.partition.topic_id, successor.partition.index
+            if self.get(*key) is not None or self.successor(*key) is not successor:
+                return True
+        return False
 
     def find(self, topic: str, index: int, current_leader_epoch: int) -> Partition:
         """The partition, if this node leads it and the client's leader epoch is current or unset.

@@ -169,7 +169,7 @@ class Dispatcher:
         elif outcome is CLOSE_CONNECTION:
             connection.close_in_turn(slot)
         elif kind is CoroutineType:
-            slot = slot or outgoing.reserve(request_bytes, route.is_produce)
+            slot = slot or outgoing.reserve(request_bytes, False)  # no Produce may follow before it has appended
             self._run(connection, slot, route, correlation_id, outcome)
         else:
             try:

@@ -9,13 +9,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce
-from support.embedded_clusters import three_nodes
+from support.embedded_clusters import leading, roll, three_nodes
 from support.reading import only_partition
 from support.segment_stores import TOPIC_ID
 from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
+from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
 from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import NotLeaderOrFollower
@@ -75,6 +76,45 @@ async def test_records_are_forwarded_twice_if_the_partition_moves_again(
         async with await Wire.to(first) as late:
             (answer,) = await sent(late, b"x")
             assert (answer.error_code, answer.current_leader.leader_id) == (ErrorCode.NONE, third.node_id)
+
+
+@pytest.mark.parametrize("moves_on", [False, True])
+@pytest.mark.parametrize("padding_bytes", [0, LARGEST_POOLED_BYTES])
+async def test_no_batch_overtakes_a_forwarded_one_when_the_partition_comes_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moves_on: bool, padding_bytes: int
+) -> None:
+    monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
+    is_delayed, may_arrive = asyncio.Event(), asyncio.Event()
+
+    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
+        await create_topic(wire, "t", max_message_bytes=str(2 * LARGEST_POOLED_BYTES))
+        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
+        first = leading(nodes, "t")
+        second, third = (node for node in nodes if node is not first)
+        send_request = first.led._hand_overs._send_request
+
+        async def delay_the_first(*arguments: Any) -> Any:
+            if not is_delayed.is_set():
+                is_delayed.set()
+                await may_arrive.wait()
+            return await send_request(*arguments)
+
+        monkeypatch.setattr(first.led._hand_overs, "_send_request", delay_the_first)
+        await roll(nodes, "t", second.node_id)
+        requests = [produce("t", batch_of(value)) for value in (b"0", b"1" + bytes(padding_bytes), b"2", b"3")]
+        async with await Wire.to(first) as late:
+            late.send(requests[0], VERSION_WITH_LEADERS)
+            await until(is_delayed.is_set)
+            await roll(nodes, "t", first.node_id)
+            if moves_on:
+                await roll(nodes, "t", third.node_id)
+            for request in requests[1:]:
+                late.send(request, VERSION_WITH_LEADERS)
+            assert await late.is_silent(0.2)
+            may_arrive.set()
+            answers = [only_partition(await late.receive(request, VERSION_WITH_LEADERS)) for request in requests]
+        assert [answer.base_offset for answer in answers] == [0, 1, 2, 3]
+        assert not first.led.forwarded
 
 
 async def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
