@@ -60,6 +60,7 @@ class AcknowledgedLog(PartitionLog):
         "is_gone",
         "is_held",
         "is_open",
+        "may_have_moved",
         "takes_directly",
     )
 
@@ -89,6 +90,8 @@ class AcknowledgedLog(PartitionLog):
         """Set for each shared segment, before its first append."""
         self.is_held = False
         """Whether batches must wait, because a follower is far behind."""
+        self.may_have_moved = False
+        """Whether this node has proposed another leader for the next segment. That one may be appending already."""
         self.acknowledgements = Acknowledgements()
         self._for_followers = Acknowledgements()
         self._flush_offset = log.end_offset

@@ -282,6 +282,7 @@ class Partition(AcknowledgedLog):
         self._syncs_each = self._config.effective_durability is Durability.BATCH or segment.is_synced
         self.thresholds = Thresholds(self._config, self.log)
         self.sealed = None
+        self.may_have_moved = False
         self.is_open = True
 
     def leave(self, why: type[KafkaError] = UnknownTopicOrPartition, *, is_deleted: bool = False) -> None:

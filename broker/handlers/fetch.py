@@ -303,6 +303,8 @@ class Fetch:
         """
         minimum_one = left == self._max_bytes  # nothing has been found yet
         partition.check_leader_epoch(requested.current_leader_epoch)
+        if partition.may_have_moved and requested.fetch_offset > partition.log_end_offset:
+            raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
         if requested.last_fetched_epoch >= 0 and self._diverges(partition, requested, data):
             return False
         if requested.fetch_offset >= partition.high_watermark and partition.may_be_deposed:

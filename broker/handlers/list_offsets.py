@@ -8,7 +8,7 @@ from typing import NamedTuple
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import InvalidRequest, KafkaError, UnsupportedVersion
+from walrusmq.protocol.errors import InvalidRequest, KafkaError, NotLeaderOrFollower, UnsupportedVersion
 from walrusmq.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
@@ -95,6 +95,8 @@ async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsP
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
         raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
     partition = context.node.led.find(topic, requested.partition_index, requested.current_leader_epoch)
+    if partition.may_have_moved and timestamp not in (EARLIEST, EARLIEST_LOCAL):
+        raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
     # Without transactions, read_committed consumers see the same end offset as all others.
     end = partition.high_watermark if request.replica_id == CONSUMER else partition.log_end_offset
     if timestamp == LATEST:

@@ -144,7 +144,7 @@ class Rollovers:
             return
         leader = await self._next_leader(partition, sealed, leaders)
         command = rollover_command(self._me, partition.topic_id, partition.index, sealed, why, leader)
-        await self._proposer.propose_batched(command)
+        await propose_rollover(self._proposer, command, partition)
 
     def _report_failure(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
         """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
@@ -202,6 +202,22 @@ class Rollovers:
                     return node_id
                 logger.info("node %d won't lead the next segment of %s: %s", node_id, partition, response.error_message)
         return self._me.node_id
+
+
+async def propose_rollover(proposer: Proposer, command: RolloverSegment, partition: Partition | None) -> None:
+    """Propose a rollover. ``partition`` is None in a failover. Raises KafkaError.
+
+    The next leader may apply it long before this node does, even if the proposal times out here.
+    """
+    if partition is None or command.next_leader == command.leader or partition.may_have_moved:
+        await proposer.propose_batched(command)
+        return
+    partition.may_have_moved = True
+    try:
+        await proposer.propose_batched(command)
+    except StaleIncarnation:
+        partition.may_have_moved = False
+        raise
 
 
 def rollover_command(

@@ -24,7 +24,7 @@ from walrusmq.broker.metadata.members import (
 )
 from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.rollovers import ROTATING, rollover_command
+from walrusmq.broker.partitions.rollovers import ROTATING, propose_rollover, rollover_command
 from walrusmq.broker.replication.questions import Questions
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import SharedSegment
@@ -105,10 +105,13 @@ class Seals:
             partition.topic_id, partition.index, partition.config, sealed, sealed.end_offset, producers, reason,
             confirmed, members, leaders, rotates,
         )  # fmt: skip
-        await self.record(seal)
+        await self.record(seal, partition)
 
-    async def record(self, seal: Seal) -> None:
-        """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors."""
+    async def record(self, seal: Seal, led: Partition | None = None) -> None:
+        """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors.
+
+        ``led`` is the partition, if this node leads it.
+        """
         image = self._image
         partition = image.partition(seal.topic_id, seal.index)
         old, needed = partition.open, min_insync(image, partition, seal.config)
@@ -123,7 +126,7 @@ class Seals:
         command.next_assigned = self._next_assigned(seal, partition, members)
         command.next_is_synced = is_synced and len(members) > 1
         command.next_first_offset = seal.next_first_offset
-        await self._parts.proposer.propose_batched(command)
+        await propose_rollover(self._parts.proposer, command, led)
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
         """Ask the members. If too few can confirm, other nodes copy the segment, one after the other."""

@@ -72,6 +72,7 @@ class FakePartition:
     log_end_offset: int = 0
     leader_epoch: int = 0
     may_be_deposed: bool = False
+    may_have_moved: bool = False
     records: list[tuple[int, int]] = field(default_factory=list)
     """Timestamp and offset of each record."""
     epoch_ends: dict[int, tuple[int, int]] = field(default_factory=dict)
