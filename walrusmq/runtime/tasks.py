@@ -74,7 +74,7 @@ class SharedWork:
     async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
         task = self._in_flight.get(of)
-        if task is None:
+        if task is None or task.done():  # it stays listed for one more turn of the loop
             task = self._in_flight[of] = asyncio.get_running_loop().create_task(work(), name=str(of))
             task.add_done_callback(lambda done: self._ended(of, done))
         outcome: T = await asyncio.shield(task)
@@ -88,6 +88,7 @@ class SharedWork:
         await asyncio.gather(*running, return_exceptions=True)
 
     def _ended(self, of: Hashable, task: asyncio.Task[Any]) -> None:
-        del self._in_flight[of]
+        if self._in_flight.get(of) is task:
+            del self._in_flight[of]
         if not task.cancelled():
             task.exception()  # waiters still get the error, but asyncio mustn't complain if there are none
