@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from collections import defaultdict
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any, cast
 
 from walrusmq.broker.data_folder import NodeIdentity
@@ -106,6 +107,7 @@ class FakeNode:
         self.producer_ids = ProducerIds()
         self.slicer = TimeSlicer()
         self.shared_work = SharedWork()
+        self.store: Any = SimpleNamespace(shared=SimpleNamespace(lease=SimpleNamespace(is_valid=True)))
         self.disconnected: set[int] = set()
         self.failovers = FailoverWaits(self.image, lambda node_id: node_id not in self.disconnected, self.slicer)
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
