@@ -64,6 +64,7 @@ def compose(
         return done.stdout.strip()
 
     yield compose
+    print(compose("logs", "--no-color", *NODES))  # pytest shows them if the test has failed
     compose("down", "--volumes", "--timeout", "0")
 
 
