@@ -11,13 +11,11 @@ from __future__ import annotations
 import errno
 import logging
 
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Files
 from walrusmq.segments.counters import StoreCounters
 
 logger = logging.getLogger("walrusmq.segments")
-
-ENOUGH_FREE_BYTES = 4 << 20
-"""The free space at which a partition counts as writable again after a full disk."""
 
 
 class RefusedWrites:
@@ -48,7 +46,7 @@ class RefusedWrites:
     def describe(self, folder: str) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
         full = [partition for partition, error in self._errors.items() if error.errno == errno.ENOSPC]
-        if full and self._files.free_bytes(folder) >= ENOUGH_FREE_BYTES:
+        if full and not DiskSpace.of(self._files, folder).is_exhausted:
             for partition in full:
                 del self._errors[partition]
         return [f"{partition} can't be written: {error}" for partition, error in self._errors.items()]

@@ -15,6 +15,7 @@ from contextlib import suppress
 from threading import Lock
 from typing import TypeVar
 
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.segments.log.journal_files import (
     BATCHES,
@@ -39,8 +40,6 @@ MAX_FILE_BYTES = 32 << 20
 """The limit on the batches in each of the two files, and so on the time of a replay."""
 FLUSH_BYTES = 24 << 20
 """A flush is due at this size. It syncs each busy log once, so a smaller journal would cost more syncs."""
-MIN_FREE_BYTES = 128 << 20
-"""With less free space, the journal doesn't grow, and a flush gives its space back to the logs."""
 MAX_SYNC_THREADS = 32
 """Many files are synced on up to this many threads, because concurrent syncs share the disk's flushes."""
 LOGS_PER_SYNC_THREAD = 16
@@ -247,7 +246,7 @@ class Journal:
 
     def _is_disk_tight(self) -> bool:
         try:
-            return self._files.free_bytes(self._folder) < MIN_FREE_BYTES
+            return DiskSpace.of(self._files, self._folder).is_tight
         except OSError:
             return True
 

@@ -9,8 +9,8 @@ from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.partitions.leases import Leases
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.segments.full_disk import ENOUGH_FREE_BYTES
 from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
@@ -57,7 +57,7 @@ class Readiness:
         """Problems that need attention but don't stop clients, one line each."""
         try:
             names = self._store.names_set_aside()
-            is_full = self._store.files.free_bytes(self._store.folder) < ENOUGH_FREE_BYTES
+            is_full = DiskSpace.of(self._store.files, self._store.folder).is_full
         except OSError as error:
             return [f"warning: the data folder can't be read: {error}"]
         lines = [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]

@@ -12,11 +12,8 @@ from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import BEHIND_S, Lag, roughly
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.messages.internal.describe_activity import LongTransaction
+from walrusmq.runtime.disk_space import DiskSpace
 
-LITTLE_FREE_BYTES = 1 << 30
-"""A disk with less free space gets a warning."""
-FULL_BYTES = 4 << 20
-"""With less room, a full disk is the reason why a node refuses writes."""
 MAX_SIMILAR_LINES = 3
 ROUTINE = ("starting", "stopping")
 """These reasons why a node doesn't serve are part of any restart."""
@@ -64,7 +61,7 @@ class Health:
             found += [f"Node {node_id} doesn't answer: {why}." for node_id, why in activity.silent.items()]
         for node_id, reported in activity.nodes.items():
             reasons = [each for each in reported.problems if each not in ROUTINE]
-            if reasons and reported.free_disk_bytes < FULL_BYTES:
+            if reasons and DiskSpace(reported.free_disk_bytes, reported.total_disk_bytes).is_exhausted:
                 found.append(f"The disk of node {node_id} is full. Make room, and writes resume by themselves.")
             found += _first_few([f"Node {node_id}: {each}" for each in reasons])
         self.problems = found
@@ -108,7 +105,7 @@ def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts,
         found += [f"Node {node_id} is {each}." for each in reported.problems if each in ROUTINE]
         if reported.is_catching_up:
             found.append(f"Node {node_id} is catching up. Wait for that before you stop another node.")
-        if reported.free_disk_bytes < LITTLE_FREE_BYTES:
+        if DiskSpace(reported.free_disk_bytes, reported.total_disk_bytes).is_low:
             found.append(f"Node {node_id} has only {reported.free_disk_bytes >> 20} MB of free disk left.")
         found += _first_few([f"Node {node_id}: {each}" for each in reported.warnings])
     return found + lag_warnings(lags)

@@ -24,15 +24,13 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.queued_batches import QueuedBatch
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
-
-ENOUGH_FREE_BYTES = 1 << 26
-"""A node with less room on its disk leads no further segments."""
 
 
 class PeerRequests:
@@ -92,9 +90,8 @@ class PeerRequests:
         """Raise NotLeaderOrFollower if this node can't accept another segment."""
         if self._is_leaving():
             raise NotLeaderOrFollower("it is stopping, or about to leave the cluster")
-        free = self._store.files.free_bytes(self._store.folder)
-        if free < ENOUGH_FREE_BYTES:
-            raise NotLeaderOrFollower(f"its disk has only {free >> 20} MB left")
+        if (space := DiskSpace.of(self._store.files, self._store.folder)).is_full:
+            raise NotLeaderOrFollower(str(space))
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
         """Append the previous leader's queued batches, in order. Each is answered once it is acknowledged."""

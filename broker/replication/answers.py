@@ -28,15 +28,13 @@ from walrusmq.protocol.messages.internal.close_segments import (
     Step,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.store import SegmentStore
 
-FREE_TO_LEAD_BYTES = 1 << 26
-FREE_TO_FOLLOW_BYTES = 1 << 22
-"""A node with less room on its disk leads, or follows, no further segments."""
 MAX_QUESTIONS = 500
 LONGEST_MS = 60_000
 """The limit on the wait for an answer."""
@@ -113,14 +111,14 @@ class Answers:
             raise InvalidRequest(f"the next segment can't begin at offset {question.next_first_offset}")
         if self._parts.lifecycle.is_stopping:
             raise NotLeaderOrFollower("it is stopping")
-        if (free := store.files.free_bytes(store.folder)) < FREE_TO_FOLLOW_BYTES:
-            raise KafkaStorageError(f"its disk has only {free >> 20} MB left")
+        if (space := DiskSpace.of(store.files, store.folder)).is_exhausted:
+            raise KafkaStorageError(str(space))
         await store.take_offer(
             topic.name, topic.id, question.partition, question.segment_id + 1, question.next_first_offset,
             question.producers,
         )  # fmt: skip
         return Answer(
-            may_lead=free >= FREE_TO_LEAD_BYTES and not self._parts.settings.node_draining,
+            may_lead=not space.is_full and not self._parts.settings.node_draining,
             is_synced=self._log_config(topic).effective_durability is Durability.BATCH,
         )
 

@@ -28,6 +28,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
 from walrusmq.runtime.background import Background
+from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.segments.copied_files import PART_BYTES, LogCopy
 from walrusmq.segments.local_segments import LocalSegment
@@ -50,8 +51,6 @@ MAX_LARGE_PULLS = 4
 """How many segments are pulled at once. A large one has more than one part."""
 ANSWER_S = 2.0
 """How long a request waits for the metadata, and then for its transfer."""
-ENOUGH_FREE_BYTES = 1 << 26
-"""A node with less room on its disk takes no further segments."""
 
 
 class StoredLogs(Protocol):
@@ -345,10 +344,10 @@ class Transfers:
         is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
 
         def begin() -> None:
-            free = store.files.free_bytes(store.folder)
+            space = DiskSpace.of(store.files, store.folder)
             missing = held.segment.size_bytes - (store.files.size_of(copy.path) or 0)
-            if missing > 0 and free < ENOUGH_FREE_BYTES + missing and not is_mended:
-                raise NotLeaderOrFollower(f"its disk has only {free >> 20} MB left")
+            if missing > 0 and space.after(missing).is_full and not is_mended:
+                raise NotLeaderOrFollower(str(space))
             copy.begin()
 
         await self.run(name_of(held), begin)

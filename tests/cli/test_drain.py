@@ -12,9 +12,9 @@ from support.embedded_clusters import leading, three_nodes
 from support.waiting import until
 
 from walrusmq import Admin
-from walrusmq.broker.partitions import peer_requests
 from walrusmq.cli import drain
 from walrusmq.cli.commands import Failed
+from walrusmq.runtime import disk_space
 
 
 async def test_a_drain_retries_until_its_timeout(
@@ -22,7 +22,7 @@ async def test_a_drain_retries_until_its_timeout(
 ) -> None:
     caplog.set_level(logging.INFO, "walrusmq")
     monkeypatch.setattr(drain, "RETRY_S", 0.01)
-    monkeypatch.setattr(peer_requests, "ENOUGH_FREE_BYTES", 1 << 62)
+    monkeypatch.setattr(disk_space, "FULL_BYTES", 1 << 62)
     async with three_nodes(tmp_path) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t")

@@ -37,6 +37,7 @@ from walrusmq.protocol.messages.describe_cluster import (
 )
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.address import address_text
+from walrusmq.runtime.disk_space import DiskSpace
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
@@ -44,8 +45,6 @@ if TYPE_CHECKING:
 
 ENOUGH_FILES = 4096
 """Each connection and each segment needs at least one open file."""
-MIN_FREE = 0.05
-"""The minimum free space, as a fraction of the disk."""
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With a larger difference, timestamps and retention differ visibly from node to node."""
 LONG_DEAD_MS = 300_000
@@ -360,7 +359,11 @@ def expiry(node_id: int, served: Served, now_s: float) -> Finding:
 def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Finding:
     """Check a node's free disk space."""
     what = f"node {node_id} has {free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f} GiB in {folder}"
-    if free_bytes >= MIN_FREE * total_bytes:
+    space = DiskSpace(free_bytes, total_bytes)
+    if not space.is_low:
         return Finding(Verdict.GOOD, what)
     advice = "make room: delete topics, or lower their retention.ms or retention.bytes"
-    return Finding(Verdict.WARNING if free_bytes else Verdict.BAD, what, advice)
+    if space.is_full:
+        what = f"the disk of node {node_id} is full ({free_bytes >> 20} MB free in {folder}): it takes no segments"
+        return Finding(Verdict.BAD, what, advice)
+    return Finding(Verdict.WARNING, what, advice)

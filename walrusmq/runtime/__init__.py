@@ -6,7 +6,7 @@
   callers share a request, and a ``work_queue`` works through items a few at a time. A ``throttle`` limits
   bytes per second.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
-  Some of those are Java's ``properties``.
+  Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, and ``tls``.
 - Limits: those of the ``process``, fair ``shares`` for clients, and the ``log_budget`` for floods of log lines.
