@@ -10,6 +10,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from simulation.brokers.process import Killed, Process
+from simulation.brokers.sync_queue import SyncQueue
 from simulation.brokers.threads import on_thread, pause
 from support.lossy_disk import Inode
 from support.sectors import SECTOR_BYTES
@@ -65,6 +66,7 @@ class Disk:
         self.unsynced: list[Change] = []
         self.is_full = False
         self.stalled_until_us = 0
+        self.syncs = SyncQueue()
         self.fails_sync: Callable[[str], bool] | None = None
         """Asked with the path at each sync of a file, until it says yes."""
 
@@ -177,6 +179,7 @@ class DiskFiles:
         self._change()
         chance = self._disk.chance.random()
         stall_us = max(0, self._disk.stalled_until_us - self._world.events.now_us)
+        stall_us += self._disk.syncs.join(self._world.events.now_us) if on_thread() else 0
         pause(stall_us + int(200 + chance * 4_000 if chance < 0.98 else (1 - chance) * 4_000_000))
 
     def _file(self, fd: int) -> File:

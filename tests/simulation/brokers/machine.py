@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from simulation.brokers.disk import DATA, Disk, DiskFiles
 from simulation.brokers.process import Process
+from simulation.brokers.sync_queue import SyncQueue
 from simulation.clock import MAX_BEGIN_S, MAX_DRIFT_PPM, PPM
 from simulation.events import US_PER_MS, US_PER_S
 
@@ -33,6 +34,7 @@ class Machine:
         self.host = f"192.0.2.{number}"
         self._chance = chance = world.random(self.name)
         self.disk = Disk(chance)
+        self.disk.syncs = SyncQueue(world.plan.sync_us, world.plan.sync_lanes)
         self.rate = 1 + chance.randint(-MAX_DRIFT_PPM, MAX_DRIFT_PPM) / PPM
         self.has_power = True
         self.boots = 1

@@ -14,6 +14,8 @@ TOPICS = {
     EXPIRING: (1, {"retention.ms": "4000"}),
 }
 """The number of partitions and the configs, by name."""
+CROWDED_SHARE = 0.02
+"""A crowded seed costs as much as ten others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,11 @@ class Plan:
     has_transactions: bool = False
     local_retention_bytes: int | None = None
     """None without an object store."""
+    sync_us: int = 0
+    """How much longer than usual each sync takes. A disk serves ``sync_lanes`` at once, and the others wait."""
+    sync_lanes: int = 1
+    crowd: int = 0
+    """The partitions of a crowded seed, which has a turmoil of its own (see `crowd`)."""
 
     def partitions(self, topic: str) -> int:
         return 1 if self.assigned else TOPICS[topic][0]
@@ -54,7 +61,11 @@ class Plan:
 
 
 def draw_plan(chance: Random) -> Plan:
+    if chance.random() < CROWDED_SHARE:
+        return draw_crowded_plan(chance)
     return Plan(
+        sync_us=chance.choice([0, 0, 1_000, 5_000]),
+        sync_lanes=chance.choice([1, 4]),
         nodes=chance.choice([3, 3, 3, 3, 4, 4, 5]),
         copies=chance.choice([3, 3, 3, 3, 3, 1]),
         fsync=chance.choice(["batch", "interval"]),
@@ -70,4 +81,14 @@ def draw_plan(chance: Random) -> Plan:
         turmoil_us=chance.randint(3, 7) * US_PER_S,
         has_transactions=chance.random() < 0.5,
         local_retention_bytes=chance.choice([None, None, None, None, 0, 1_000]),
+    )
+
+
+def draw_crowded_plan(chance: Random) -> Plan:
+    lanes = chance.choice([1, 4, 64])
+    return Plan(
+        crowd=chance.choice([200, 300]),
+        sync_us=chance.choice([5_000, 15_000] if lanes == 1 else [15_000, 30_000]),
+        sync_lanes=lanes,
+        patience_us=120 * US_PER_S,
     )

@@ -134,8 +134,13 @@ class Executor:
         return future
 
     def map(self, work: Callable[[Any], Any], things: Iterable[Any]) -> list[Any]:
-        """Only threads call this, so it can do the work itself."""
-        return [work(each) for each in things]
+        """Only threads call this."""
+        futures, ended = [self.submit(work, each) for each in things], Queue()
+        for future in futures:
+            future.add_done_callback(ended.put)
+        for _ in futures:
+            ended.get()
+        return [future.result() for future in futures]
 
     def shutdown(self, wait: bool = True) -> None:
         """The broker only shuts down executors whose work is done."""

@@ -20,6 +20,7 @@ from simulation.brokers import system
 from simulation.brokers.administrator import Operator
 from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
+from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.faults import APPEND, COMMAND, USUAL_DELAY_S, Faults
 from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.plan import Plan, draw_plan
@@ -233,6 +234,9 @@ class BrokerWorld:
 
     def turmoil(self) -> None:
         """A scenario replaces this."""
+        if self.plan.crowd:
+            crowded_turmoil(self)
+            return
         self.start_clients()
         self.run_for(US_PER_S // 2)
         self.faults.begin()
