@@ -402,7 +402,9 @@ class AppendQueue:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
         line.is_writing = True
         work = partial(checked, line.ready[0].batch, line.partition.config)
-        line.partition.shared.background.run(work).add_done_callback(partial(self._checked, line, line.ready[0]))
+        line.partition.shared.file_thread(line.partition.log.folder).run(work).add_done_callback(
+            partial(self._checked, line, line.ready[0])
+        )
 
     def _checked(self, line: PartitionQueue, waiting: QueuedBatch, check: asyncio.Future[memoryview]) -> None:
         line.is_writing = False
@@ -421,7 +423,9 @@ class AppendQueue:
         line.is_writing = True
         log = line.partition.log
         log.folder.is_made = True
-        line.partition.shared.background.run(log.make_file).add_done_callback(partial(self._file_made, line, log))
+        line.partition.shared.file_thread(log.folder).run(log.make_file).add_done_callback(
+            partial(self._file_made, line, log)
+        )
 
     def _file_made(self, line: PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]) -> None:
         line.is_writing = False

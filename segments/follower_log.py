@@ -129,10 +129,12 @@ class FollowerLog:
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
             blocks = log.index_files.take(log.indexes, size_bytes, log.end_offset)
-            self._shared.background.start(f"writing the indexes of {self}", partial(log.index_files.write, blocks))
+            self._shared.file_thread(log.folder).start(
+                f"writing the indexes of {self}", partial(log.index_files.write, blocks)
+            )
         if log.transactions.abort_count:
             work = partial(log.write_aborts, log.position, log.end_offset)
-            self._shared.background.start(f"writing the aborted transactions of {self}", work)
+            self._shared.file_thread(log.folder).start(f"writing the aborted transactions of {self}", work)
 
     def sync_soon(self) -> None:
         """Sync the log to its present end, whatever `fsync` says."""
@@ -153,7 +155,7 @@ class FollowerLog:
         log = self.log
         log.folder.is_made = True
         work = partial(self._write_on_thread, self._queued[0], log.position, has_leftover=log.has_leftover)
-        self._shared.background.run(work).add_done_callback(self._thread_wrote)
+        self._shared.file_thread(log.folder).run(work).add_done_callback(self._thread_wrote)
 
     def _write_on_thread(self, batches: bytes, position: int, *, has_leftover: bool) -> tuple[str, ...]:
         """Returns the folders that the next sync must include. Raises OSError."""
@@ -244,7 +246,7 @@ class FollowerLog:
             if error is None and not self.is_stopped:
                 blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
                 work = partial(log.write_checkpoint, blocks, point, snapshot)
-                self._shared.background.start(f"a checkpoint of {self}", work)
+                self._shared.file_thread(log.folder).start(f"a checkpoint of {self}", work)
 
         self._synced.add(point.position, synced)
 

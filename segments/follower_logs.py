@@ -91,19 +91,20 @@ class FollowerLogs:
         shared, producers = self._shared, Producers(self.expiration_ms)
         try:
             stored = find()
+            thread = shared.file_thread(stored.folder)
             log, now_ms = shared.make_log(stored.folder, segment), shared.clock.now_ms()
             scan = LogRecovery(shared.files, log, producers, stored.held, now_ms, has_lost_power=stored.has_lost_power)
-            if stored.point is not None and await shared.background.run(partial(log.ends_at, stored.point)):
-                await shared.background.run(partial(scan.trust, stored.point))
+            if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
+                await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
-                is_doubted = await shared.background.run(scan.scan_prefix)
+                is_doubted = await thread.run(scan.scan_prefix)
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
                 if is_doubted and is_member:  # first, because the cut removes the evidence
                     path, topic = log.file.path, log.folder.topic
                     logger.error("%s (%s) is damaged or missing: other copies replace it", path, topic)
                     await self.report_loss()
                 self._check_open(key, segment)
-                await shared.background.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
+                await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
         except OSError as error:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error
         self._check_open(key, segment)
@@ -133,4 +134,4 @@ class FollowerLogs:
             folder.remove_file(segment_id, CHECKPOINT)
             folder.remove_empty([segment_id])
 
-        self._shared.background.start(f"tidying up {folder.path}", remove)
+        self._shared.file_thread(folder).start(f"tidying up {folder.path}", remove)

@@ -30,7 +30,7 @@ class Offers:
         """Store an offer. One without producers makes no folder. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
         if snapshot or folder.is_made:
-            await self._shared.background.run(partial(self._write, folder, segment_id, first_offset, snapshot))
+            await self._shared.file_thread(folder).run(partial(self._write, folder, segment_id, first_offset, snapshot))
         known = self._offers.get(key, [])
         if known and known[0].segment_id > segment_id:
             raise FileExistsError(f"segment {segment_id} has been followed by another")
@@ -53,7 +53,7 @@ class Offers:
         if chosen is not None and chosen is not offers[-1] and folder.is_made:
             state = segment.id, segment.first_offset, decode_snapshot(chosen.producers)
             work = partial(write_producers, self._shared.files, folder, *state)
-            self._shared.background.start(f"writing the producer state of {folder.path}", work)
+            self._shared.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
         return chosen
 
     def forget(self, key: PartitionKey) -> None:

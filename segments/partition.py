@@ -349,7 +349,9 @@ class Partition(AcknowledgedLog):
         self._end_stream()
         if sealed is None:
             log.file.close()
-            self.shared.background.start(f"tidying up {self}", partial(log.folder.remove_empty, [log.segment.id]))
+            self.shared.file_thread(log.folder).start(
+                f"tidying up {self}", partial(log.folder.remove_empty, [log.segment.id])
+            )
         else:
             assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.segment.id, log.end_offset, log.position)
             sealed_log = self.shared.make_sealed_log(log.folder, sealed)
@@ -357,7 +359,7 @@ class Partition(AcknowledgedLog):
             self.chain.add(sealed_log)
         if log.checkpoint_position:
             work = partial(log.folder.remove_file, log.segment.id, CHECKPOINT)
-            self.shared.background.start(f"removing the last checkpoint of {self}", work)
+            self.shared.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
         self.log = self.shared.make_log(log.folder, segment)
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
@@ -443,7 +445,7 @@ class Partition(AcknowledgedLog):
         def synced(error: KafkaError | None) -> None:
             if error is None and self.log is log:
                 blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
-                self.shared.background.start(
+                self.shared.file_thread(log.folder).start(
                     f"a checkpoint of {self}", partial(log.write_checkpoint, blocks, point, snapshot)
                 )
 

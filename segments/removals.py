@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from walrusmq.runtime.background import Background
+from walrusmq.runtime.background import Background, BackgroundPool
 
 MAX_REMOVAL_DELAY_S = 86_400.0
 """A cap on the setting, because a timer can't be set for hundreds of years."""
@@ -17,7 +17,7 @@ class Removals:
     Removals have their own thread, because removing a topic with 10,000 partitions takes seconds.
     """
 
-    def __init__(self, writes: Background) -> None:
+    def __init__(self, writes: BackgroundPool) -> None:
         """Work that is pending on ``writes`` runs first, because it may touch the files to be removed."""
         self._writes = writes
         self._background = Background("walrus-removals")

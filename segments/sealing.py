@@ -102,7 +102,7 @@ async def _run(partition: Partition, work: Callable[[], T]) -> T:
     """Run `work` on the file thread. Raises SegmentGone, before or after it."""
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
-    result = await partition.shared.background.run(work)
+    result = await partition.shared.file_thread(partition.log.folder).run(work)
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
     return result

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from walrusmq.protocol.frames import FileRegion
-from walrusmq.runtime.background import Background
+from walrusmq.runtime.background import Background, BackgroundPool
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
@@ -26,6 +26,8 @@ from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""
+FILE_THREADS = 8
+"""A failover makes files for all partitions at once. More threads would crowd out the syncs that producers wait for."""
 
 
 class SlowWriting(Protocol):
@@ -79,7 +81,8 @@ class StoreResources:
         self.counters = StoreCounters()
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
-        self.background = Background("walrus-files")
+        self.background = BackgroundPool("walrus-files", FILE_THREADS)
+        """For the work that appends depend on, such as making files. It never waits for searches or removals."""
         self.searches = Background("walrus-searches")
         self.removals = Removals(self.background)
         self.index_cache = IndexCache()
@@ -93,6 +96,15 @@ class StoreResources:
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)
 
+    def file_thread(self, folder: PartitionFolder) -> Background:
+        """The thread that does a partition's work on files, in order."""
+        return self.background.of(folder.topic_id[-1] + folder.index)
+
+    @property
+    def disk_progress(self) -> int:
+        """A number that grows as long as the disk gets work done."""
+        return self.counters.syncs + self.background.finished
+
     def make_log(self, folder: PartitionFolder, segment: OpenSegment) -> OpenLog:
         """The log of an open segment, empty; no file is touched."""
         return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG)), self.files)
@@ -103,7 +115,7 @@ class StoreResources:
         """The log of a sealed segment; no file is touched."""
         file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
         return SealedLog(
-            segment, file, folder, self.files, self.index_cache, self.background, self.report_damage,
+            segment, file, folder, self.files, self.index_cache, self.file_thread(folder), self.report_damage,
             is_suspect=is_suspect,
         )  # fmt: skip
 

@@ -300,7 +300,7 @@ class SegmentStore:
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
             unused = [last_id] if self._offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]
-            self.background.start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
+            self.shared.file_thread(folder).start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
 
     async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
         """Read a sealed segment for the node that leads its partition. Raises as `LocalSegments.read`."""

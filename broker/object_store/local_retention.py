@@ -124,7 +124,9 @@ class LocalRetention:
                 return
             if log.unwritten_producers is not None:  # it can't be rebuilt without the logs
                 shared = partition.shared
-                await shared.background.run(partial(save_producers, shared.files, log, log.unwritten_producers))
+                await shared.file_thread(log.folder).run(
+                    partial(save_producers, shared.files, log, log.unwritten_producers)
+                )
             if not partition.is_gone and log.unwritten_producers is None:
                 await self._changes.record(current, self._staying(partition, segment))
             self._health.worked(WHAT)

@@ -170,7 +170,7 @@ class Failover:
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
         still_open = log.transactions.still_open()
-        sealed = await self._store.background.run(partial(metadata_of, self._store.files, log))
+        sealed = await self._store.shared.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
         if log.position != size_bytes:
             raise ReplicaNotAvailable("another node is closing its segment")
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))

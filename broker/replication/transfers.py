@@ -27,7 +27,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
-from walrusmq.runtime.background import Background
+from walrusmq.runtime.background import BackgroundPool
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.segments.copied_files import PART_BYTES, LogCopy
@@ -111,7 +111,7 @@ class Transfers:
         self._image = parts.image
         self._store = store
         self._copy_reads = copy_reads
-        self._threads = [Background("walrus-copies") for _ in range(THREADS)]
+        self._threads = BackgroundPool("walrus-copies", THREADS)
         self._slots = asyncio.Semaphore(MAX_SMALL_PULLS), asyncio.Semaphore(MAX_LARGE_PULLS)
         self._kept: dict[SegmentName, dict[int, _Kept]] = {}
         """By segment and generation."""
@@ -128,11 +128,11 @@ class Transfers:
         for task in self._running:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
-        await asyncio.gather(*(thread.stop() for thread in self._threads))
+        await self._threads.stop()
 
     def run(self, name: SegmentName, work: Callable[[], T]) -> asyncio.Future[T]:
         """Work on a segment's files on a thread, after all earlier work on them."""
-        return self._threads[(name.partition + name.segment_id) % THREADS].run(work)
+        return self._threads.of(name.partition + name.segment_id).run(work)
 
     def folder_of(self, held: LocalSegment) -> PartitionFolder:
         return self._store.folder_of(held.topic, held.topic_id, held.index)
@@ -337,7 +337,8 @@ class Transfers:
     async def _begun(self, held: LocalSegment) -> LogCopy:
         """Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
-        await store.background.drained()  # this node may have followed the segment, and still be writing
+        # this node may have followed the segment, and still be writing
+        await store.shared.file_thread(self.folder_of(held)).drained()
         self._check_wanted(held)
         copy = LogCopy(store.files, self.folder_of(held), held.segment)
 

@@ -62,16 +62,13 @@ class Pace:
 
 
 class Background:
-    """One thread, started on first use, that runs jobs in order.
-
-    A store has three: one for the work that appends depend on (creating files, writing indexes), one for searches, and
-    one for removals. So appends never wait for the other two. The commit thread waits for none of them. Called on the
-    event loop's thread.
-    """
+    """One thread, started on first use, that runs jobs in order. Called on the event loop's thread."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._executor: ThreadPoolExecutor | None = None
+        self.queued = self.finished = 0
+        """How many jobs it has got, and how many of them have ended. Only the thread changes the second."""
 
     def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue `work`. The future gets its result or exception."""
@@ -79,7 +76,14 @@ class Background:
             from concurrent.futures import ThreadPoolExecutor
 
             self._executor = ThreadPoolExecutor(1, thread_name_prefix=self._name)
-        return asyncio.get_running_loop().run_in_executor(self._executor, work)
+        self.queued += 1
+        return asyncio.get_running_loop().run_in_executor(self._executor, self._count, work, self.queued)
+
+    def _count(self, work: Callable[[], T], number: int) -> T:
+        try:
+            return work()
+        finally:
+            self.finished = number
 
     def start(self, what: str, work: Callable[[], None]) -> None:
         """Like `run`, for work that nobody waits for. Failures are logged."""
@@ -100,6 +104,35 @@ class Background:
             await self.drained()
             executor, self._executor = self._executor, None
             executor.shutdown(wait=True)
+
+
+class BackgroundPool:
+    """A few `Background` threads, so that their syncs share the disk's flushes. Jobs with one key stay in order."""
+
+    def __init__(self, name: str, threads: int) -> None:
+        self._threads = [Background(name) for _ in range(threads)]
+
+    def of(self, key: int) -> Background:
+        """The thread for all jobs with this key."""
+        return self._threads[key % len(self._threads)]
+
+    @property
+    def finished(self) -> int:
+        """A number that grows whenever a job ends."""
+        return sum(thread.finished for thread in self._threads)
+
+    def drained(self) -> asyncio.Future[Any]:
+        """A future that is done once all work queued so far is."""
+        return asyncio.gather(*(thread.drained() for thread in self._threads if thread.finished < thread.queued))
+
+    async def run(self, work: Callable[[], T]) -> T:
+        """Run work that has no key, after all work queued so far."""
+        await self.drained()
+        return await self._threads[0].run(work)
+
+    async def stop(self) -> None:
+        """Stop the threads once all queued work is done."""
+        await asyncio.gather(*(thread.stop() for thread in self._threads))
 
 
 class FairThreads:

@@ -176,7 +176,7 @@ async def test_a_log_that_a_follower_writes_after_the_seal_is_removed(tmp_path):
             log.parent.mkdir(exist_ok=True)
             log.write_bytes(batch_at(0))
 
-        written = two.store.background.run(write_late)
+        written = two.store.shared.file_thread(folder).run(write_late)
         await write_segment(nodes)
         await copied(nodes, 1)
         looked_s = time.monotonic() + 0.2

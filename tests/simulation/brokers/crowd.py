@@ -13,6 +13,7 @@ from simulation.events import US_PER_S
 from simulation.violations import Violation
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -61,6 +62,13 @@ class Crowd(Client):
             await asyncio.gather(*(self._send(host, indexes) for host, indexes in (await self._leaders()).items()))
             await asyncio.sleep(PAUSE_S)
 
+    async def end(self) -> None:
+        """Delete the topic, since its repair would cost more time than all the rest. Its seals have been checked."""
+        (result,) = (await self.ask_any(DeleteTopicsRequest(topic_names=[CROWD], timeout_ms=5_000), 5, 6)).responses
+        assert not result.error_code, result
+        for index in range(self.world.plan.crowd):
+            del self.checks.records.promised[CROWD, index]
+
     async def _leaders(self) -> dict[str, list[int]]:
         request = MetadataRequest(topics=[MetadataRequestTopic(name=CROWD)], allow_auto_topic_creation=False)
         response, led = await self.ask_any(request, 9), defaultdict(list)
@@ -103,4 +111,5 @@ def crowded_turmoil(world: BrokerWorld) -> None:
     world.statistics.faults[f"{fault.__name__.replace('_', ' ')} in a crowd"] += 1
     fault()
     finish(world.spawn(crowd.write()))
+    finish(world.spawn(crowd.end()))
     victim.start()
