@@ -21,8 +21,6 @@ from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
 from walrusmq.segments.segment import OpenSegment
 
-logger = logging.getLogger("walrusmq.groups")
-
 #: The delay before retrying a partition that couldn't be read.
 LOAD_AGAIN_S = 0.2
 #: The delay doubles up to this limit.
@@ -78,7 +76,7 @@ class Shards(Generic[S]):
         self._deadlines = deadlines
         self._on_loaded = on_loaded
         self._send_marker = send_marker
-        self._tasks = Tasks(logger)
+        self._tasks = Tasks(log.logger)
         self._alarms = Alarms(self.now_ms, self._ring, parts.slicer)
         self._topic_id = b""
         self._segments: dict[int, OpenSegment] = {}
@@ -231,7 +229,9 @@ class Shards(Generic[S]):
             if not self.is_current(shard):
                 return
             if isinstance(outcome, UnknownOutcome):
-                logger.info("loading %s/%d again after a failed write: %s", self.log.name, shard.index, outcome)
+                self.log.logger.info(
+                    "loading %s/%d again after a failed write: %s", self.log.name, shard.index, outcome
+                )
                 self._drop(shard.index)
                 self._begin(shard.index)
             else:
@@ -333,7 +333,9 @@ class Shards(Generic[S]):
             except KafkaError as error:
                 if not tenure.is_over:
                     name = f"{self.log.name}/{index}"
-                    logger.log(level, "%s can't be read, so what it stores is unavailable (%s): retrying", name, error)
+                    self.log.logger.log(
+                        level, "%s can't be read, so what it stores is unavailable (%s): retrying", name, error
+                    )
             else:
                 if not tenure.is_over:
                     tenure.shard = shard
@@ -363,7 +365,7 @@ class Shards(Generic[S]):
                 shard.replay(self.log.records.decode(record), record.offset, producer_id)
             except UnknownRecord as error:
                 name = f"{self.log.name}/{shard.index}"
-                logger.warning("%s has an unknown record at offset %d: %s", name, record.offset, error)
+                self.log.logger.warning("%s has an unknown record at offset %d: %s", name, record.offset, error)
 
 
 def _keeps_writes(old: OpenSegment, new: OpenSegment) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import NamedTuple
@@ -60,6 +61,7 @@ class StateTopic(NamedTuple):
     records: RecordTable
     partitions: int
     segment_bytes: int
+    logger: logging.Logger
     is_durable: bool = False
     """Whether each write must survive a power cut, even in a segment with one member."""
 
@@ -80,6 +82,7 @@ class StateLog:
     def __init__(self, topic: StateTopic, parts: NodeParts, led: LedPartitions) -> None:
         self.name = topic.name
         self.records = topic.records
+        self.logger = topic.logger
         self._wanted = topic
         self._parts = parts
         self._image = parts.image

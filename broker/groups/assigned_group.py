@@ -143,7 +143,8 @@ class AssignedGroup(ABC):
             self.members.put(joining)
             self.planner.raise_epoch()
             return joining
-        if old is not namesake and old.classic is None and old.epoch != AWAY_EPOCH:
+        # A classic member can't say that it leaves for a while, so in that protocol the newest instance always wins.
+        if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
             raise UnreleasedInstanceId(f"member {old.member_id} still has the instance id {old.instance_id}")
         position = old if old is namesake and old.epoch != AWAY_EPOCH else replace(gone_away(old), epoch=JOIN_EPOCH)
         member = replace(

@@ -143,7 +143,9 @@ class ConsumerGroup(AssignedGroup):
         is_classic = members.classic_count == len(members)
         if is_classic and self._stored is None:
             return []
-        if is_classic and members.before and self._may_downgrade and 0 < len(members) <= self._limits.max_size:
+        fits = is_classic and 0 < len(members) <= self._limits.max_size
+        # A classic group has one generation. A member with another epoch would be told that it has lost its partitions.
+        if fits and members.before and self._may_downgrade and len({each.epoch for each in members.values()}) == 1:
             return (yield from self._downgrade())
         records = yield from super().changes()
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]

@@ -34,6 +34,7 @@ from walrusmq.protocol.errors import (
     KafkaError,
     NonEmptyGroup,
     NotCoordinator,
+    RebalanceInProgress,
 )
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
@@ -64,7 +65,11 @@ class GroupCoordinator:
         )
         self.rules = ConsumerRules(parts.image, settings)
         topic = StateTopic(
-            OFFSETS_TOPIC, GROUP_RECORDS, settings.offsets_topic_num_partitions, settings.offsets_topic_segment_bytes
+            OFFSETS_TOPIC,
+            GROUP_RECORDS,
+            settings.offsets_topic_num_partitions,
+            settings.offsets_topic_segment_bytes,
+            logger,
         )
         self.shards = Shards(StateLog(topic, parts, led), self._new_shard, parts, deadlines, self._loaded)
         self.committed: CommittedOffsets = CommittedOffsets(self.shards, parts.slicer)
@@ -207,14 +212,24 @@ class GroupCoordinator:
         instance_id: str | None,
         generation: int,
         offsets: Iterable[tuple[TopicPartition, CommittedOffset]],
+        *,
+        is_transactional: bool = False,
     ) -> None:
-        """Raise a KafkaError unless the member may commit these offsets."""
-        if isinstance(group, ConsumerGroup):
-            partitions = ((offset.topic_id, index) for (_, index), offset in offsets)
-            group.check_commit(member_id, instance_id, generation, self.now_ms(), partitions)
-            return
+        """Raise a KafkaError unless the member may commit these offsets.
+
+        A transaction may commit while the leader assigns partitions, but never for another member's partition.
+        """
         try:
-            group.check_commit(member_id, instance_id, generation, self.now_ms())
+            if isinstance(group, ConsumerGroup):
+                partitions = [(offset.topic_id, index) for (_, index), offset in offsets]
+                group.check_commit(member_id, instance_id, generation, self.now_ms(), partitions)
+                if is_transactional:
+                    group.check_owner(member_id, partitions)
+            else:
+                group.check_commit(member_id, instance_id, generation, self.now_ms())
+        except RebalanceInProgress:
+            if not is_transactional:
+                raise
         finally:
             self.act(group)
 

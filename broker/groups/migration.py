@@ -72,11 +72,12 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
 
 
 def downgrade(members: ConsumerRoster, image: ImageState, now_ms: int) -> Steps[GroupMetadataValue]:
-    """The classic group that these classic members form. It has no leader, so it begins with a rebalance."""
+    """The classic group that classic members with one epoch form. It has no leader, so it begins with a rebalance."""
     protocol = next(name for name, count in members.protocols.items() if count == len(members))
+    (generation,) = {member.epoch for member in members.values()}
     value = GroupMetadataValue(
         protocol_type=CONSUMER_PROTOCOL_TYPE,
-        generation=max(member.epoch for member in members.values()),
+        generation=generation,
         protocol=protocol,
         leader=None,
         current_state_timestamp=now_ms,

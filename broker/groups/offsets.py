@@ -122,8 +122,8 @@ def expired(
 ) -> list[int]:
     """The partitions with expired offsets, in a topic that has no subscribers (KIP-211).
 
-    ``empty_since_ms`` is when the group lost its last member, or None to use the commit times. An expiry time from the
-    client takes precedence.
+    The retention counts from the commit, or from ``empty_since_ms``, when the group lost its last member, whichever is
+    later. An expiry time from the client takes precedence.
     """
     return [index for index, each in partitions.items() if now_ms >= _end_ms(each, empty_since_ms, retention_ms)]
 
@@ -131,7 +131,7 @@ def expired(
 def _end_ms(committed: CommittedOffset, empty_since_ms: int | None, retention_ms: int) -> int:
     if committed.expire_ms != NO_EXPIRY_MS:
         return committed.expire_ms
-    return (committed.commit_ms if empty_since_ms is None else empty_since_ms) + retention_ms
+    return max(committed.commit_ms, empty_since_ms or 0) + retention_ms
 
 
 def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset) -> StateRecord:

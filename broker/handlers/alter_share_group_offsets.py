@@ -7,6 +7,7 @@ from walrusmq.broker.groups.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share_state import NO_OFFSET
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.needs import READ, each_topic, on_group
+from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition
 from walrusmq.protocol.messages.alter_share_group_offsets import (
@@ -30,7 +31,7 @@ async def alter_share_group_offsets(
     coordinator, owner = context.node.groups(), f"/{context.connection.client_host}"
     stored = 0
     try:
-        context.check_transactions_level("share groups")
+        context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
         if not request.group_id:
             raise InvalidGroupId("a group's id can't be empty")
         await coordinator.wait_for_load(request.group_id)

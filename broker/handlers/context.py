@@ -11,7 +11,7 @@ from walrusmq.broker.handlers.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.fetch_sessions import FetchSessions
 from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.handlers.listed_nodes import ListedNodes
-from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL, AllocateProducerIds
+from walrusmq.broker.metadata.commands import AllocateProducerIds
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.metadata.proposer import Proposer
@@ -188,10 +188,10 @@ class Context:
         """Lets a handler process a large request without blocking the event loop."""
         return self.node.slicer
 
-    def check_transactions_level(self, feature: str = "transactions") -> None:
+    def require_feature_level(self, level: int, feature: str) -> None:
         """Raise UnsupportedVersion, Kafka's answer to a feature that isn't finalized, while older nodes may run."""
-        if self.node.image.feature_level < TRANSACTIONS_LEVEL:
-            text = f"{feature} need feature level {TRANSACTIONS_LEVEL}: upgrade all nodes, and unset feature.level.max"
+        if self.node.image.feature_level < level:
+            text = f"{feature} need feature level {level}: upgrade all nodes, and unset feature.level.max"
             self.connection.report(text)
             raise UnsupportedVersion(text)
 

@@ -37,11 +37,7 @@ NOTHING = CommittedOffset(NO_OFFSET)
 
 @handles(OffsetFetchRequest, needs=in_handler("DESCRIBE on each group and each topic"))
 async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse | object:
-    """Return -1 if a group has no offset. An unknown group isn't an error.
-
-    A consumer of librdkafka 2.16 that is told of another coordinator never asks again, and reads nothing until the next
-    rebalance. After a lost connection, it does ask again. Its admin client doesn't require stable offsets.
-    """
+    """Return -1 if a group has no offset. An unknown group isn't an error."""
     size = ResponseSize()
     stable_by_s = asyncio.get_running_loop().time() + STABLE_WAIT_S if request.require_stable else None
     if context.api_version >= FIRST_VERSION_WITH_GROUPS:
@@ -49,6 +45,15 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
         response = OffsetFetchResponse(groups=[await _group(each, context, size, stable_by_s) async for each in groups])
     else:
         response = await _only_group(request, context, size, stable_by_s)
+    return response_or_close(request, response, context)
+
+
+def response_or_close(request: OffsetFetchRequest, response: OffsetFetchResponse, context: Context) -> object:
+    """The response, or CLOSE_CONNECTION if it would stall the client.
+
+    A consumer of librdkafka 2.16 that is told of another coordinator never asks again, and reads nothing until the next
+    rebalance. After a lost connection, it does ask again. Its admin client doesn't require stable offsets.
+    """
     error_code = response.groups[0].error_code if response.groups else response.error_code
     if error_code in COORDINATOR_IS_ELSEWHERE and request.require_stable and context.connection.is_librdkafka:
         return CLOSE_CONNECTION

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from walrusmq.broker.handlers.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.needs import GROUP, READ, Whole, in_handler, topic_refusal
+from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.shares.deliveries import Member
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, PartitionKey, Session, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
@@ -32,7 +33,7 @@ NEEDS = (
 
 def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[Session[T]]:
     """Check a request, and open or update its session. The caller closes it. Raises KafkaError."""
-    context.check_transactions_level("share groups")
+    context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
     group_id, member_id, epoch = request.group_id, request.member_id, request.share_session_epoch
     if isinstance(request, ShareAcknowledgeRequest):
         return sessions.advance(group_id, member_id, epoch)

@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.coordination.state_log import coordinator_error
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.needs import READ, WRITE, each_topic, on_group, on_transactional_id
 from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, store
+from walrusmq.broker.handlers.transaction_requests import recoverable_code
+from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
-from walrusmq.protocol.errors import (
-    ErrorCode,
-    GroupIdNotFound,
-    InvalidGroupId,
-    KafkaError,
-    RebalanceInProgress,
-)
+from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, InvalidGroupId, KafkaError
 from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
@@ -50,8 +43,9 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
     except OldConnection:
         return CLOSE_CONNECTION
     except KafkaError as error:
-        first_version, older_code = OLDER_CODES.get(error.code, (0, error.code))
-        fail(accepted, error.code if context.api_version >= first_version else older_code)
+        code = recoverable_code(error, context) if context.api_version >= FIRST_VERSION_THAT_ADDS else error.code
+        first_version, older_code = OLDER_CODES.get(code, (0, code))
+        fail(accepted, code if context.api_version >= first_version else older_code)
     answered = [
         TxnOffsetCommitResponseTopic(
             name=topic.name,
@@ -68,7 +62,7 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
 
 async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
     """The member is checked after the ticket has come, so that no rebalance fits between the check and the write."""
-    context.check_transactions_level()
+    context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
     if not request.group_id:
         raise InvalidGroupId("a group's id can't be empty")
     groups, adds = context.node.groups(), context.api_version >= FIRST_VERSION_THAT_ADDS
@@ -87,14 +81,13 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
 
 
 def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
-    """Unlike in OffsetCommit, a producer needn't name a member, and may commit while the leader assigns partitions."""
+    """Unlike in OffsetCommit, a producer needn't name a member."""
     generation = request.generation_id_or_member_epoch
     group = context.node.groups().group(request.group_id)
     if group is None and generation >= 0:
         raise GroupIdNotFound(f"there is no group {request.group_id}")
     if group is not None and (generation >= 0 or request.member_id or request.group_instance_id is not None):
         offsets = ((each.key, each.offset) for each in accepted)
-        with contextlib.suppress(RebalanceInProgress):
-            context.node.groups().check_commit(group, request.member_id, request.group_instance_id, generation, offsets)
-        if isinstance(group, ConsumerGroup):
-            group.check_owner(request.member_id, ((each.offset.topic_id, each.key[1]) for each in accepted))
+        context.node.groups().check_commit(
+            group, request.member_id, request.group_instance_id, generation, offsets, is_transactional=True
+        )

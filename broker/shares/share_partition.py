@@ -13,9 +13,10 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from itertools import groupby
 from operator import attrgetter
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidRecordState, InvalidRequest
+from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch
 
 MAX_WINDOW = 10_000
 """The largest window that the settings allow."""
@@ -91,14 +92,6 @@ class Run:
     deliveries: int = 0
     holder: str = ""
     expires_ms: int = 0
-
-
-class AcknowledgementBatch(Protocol):
-    """A range of offsets in a request."""
-
-    first_offset: int
-    last_offset: int
-    acknowledge_types: list[int]
 
 
 def acknowledgements_of(batches: Iterable[AcknowledgementBatch], *, has_renewals: bool) -> list[Acknowledgement]:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.coordination.shards import SendMarker, Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic
-from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.transactions import transaction as rules
@@ -89,6 +89,7 @@ class TransactionCoordinator:
             TRANSACTION_RECORDS,
             settings.transaction_state_log_num_partitions,
             settings.transaction_state_log_segment_bytes,
+            logger,
             is_durable=True,
         )
         self.shards: Shards[TransactionShard] = Shards(
@@ -178,6 +179,8 @@ class TransactionCoordinator:
             added: dict[str, list[int]] = {}
             for topic, index in partitions:
                 added.setdefault(topic, []).append(index)
+            if OFFSETS_TOPIC in added:  # Java survives an old epoch in Produce, but not in TxnOffsetCommit
+                rules.check_not_aborted(present, producer)
             return rules.with_partitions(present, producer, added, now_ms)
 
         def answer(outcome: Transaction | KafkaError) -> None:

@@ -17,6 +17,7 @@ from walrusmq.protocol.errors import (
     InvalidProducerIdMapping,
     InvalidTxnState,
     ProducerFenced,
+    TransactionAbortable,
 )
 from walrusmq.protocol.messages.transaction_records import (
     RECORD_TYPES,
@@ -51,6 +52,7 @@ class State(Enum):
 _STATES = list(State)
 _ENDING = (State.PREPARE_COMMIT, State.PREPARE_ABORT)
 _COMMITTED = (State.PREPARE_COMMIT, State.COMPLETE_COMMIT)
+_ABORTED = (State.PREPARE_ABORT, State.COMPLETE_ABORT)
 
 
 class NeedsProducerId(CoordinatorLoadInProgress):
@@ -175,6 +177,8 @@ def ended_with_new_epoch(
     present: Transaction | None, producer: Identity, new_id: int | None, now_ms: int, *, is_commit: bool
 ) -> Transaction:
     """EndTxn in the second protocol. A retry has the previous epoch, so it can't end the next transaction."""
+    if is_commit:
+        check_not_aborted(present, producer)
     if present is not None and producer == present.previous != NOBODY and present.state is not State.EMPTY:
         present = _repeated(present, is_commit=is_commit)
         if present.epoch > MAX_EPOCH:  # a timeout has used up the last one
@@ -188,6 +192,15 @@ def ended_with_new_epoch(
     next_id = _given(new_id) if present.epoch == MAX_EPOCH else NONE
     raised = present._replace(epoch=present.epoch + 1, previous=producer, next_producer_id=next_id)
     return _decided(raised, now_ms, is_commit=is_commit)
+
+
+def check_not_aborted(present: Transaction | None, producer: Identity) -> None:
+    """Raise TransactionAbortable if a producer has missed the abort of its transaction, as after a timeout.
+
+    In the second protocol, it can go on once it has asked for that abort itself.
+    """
+    if present is not None and producer == present.previous != NOBODY and present.state in _ABORTED:
+        raise TransactionAbortable(f"the transaction was aborted: its timeout is {present.timeout_ms} ms")
 
 
 def fenced(present: Transaction, now_ms: int) -> Transaction:

@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch as AcknowledgementBatch
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
-
-
-@struct
-class AcknowledgementBatch:
-    """A range of offsets, with one type for all or one for each: 0 gap, 1 accept, 2 release, 3 reject, 4 renew."""
-
-    first_offset: int = field(Int64, "0+")
-    last_offset: int = field(Int64, "0+")
-    acknowledge_types: list[int] = field(Array(Int8), "0+")
 
 
 @struct

@@ -270,8 +270,11 @@ def encoded(message) -> bytes:
 class ClassicConsumer(Client):
     """A member with the classic protocol. A cooperative one keeps its partitions while it joins."""
 
-    def __init__(self, world: World, names: list[str], *, is_cooperative: bool = False) -> None:
+    def __init__(
+        self, world: World, names: list[str], *, is_cooperative: bool = False, instance_id: str | None = None
+    ) -> None:
         super().__init__(world, names)
+        self.instance_id = instance_id
         self.is_cooperative, self.next, self.error_code = is_cooperative, self._join, 0
 
     def disconnect(self) -> None:
@@ -300,6 +303,7 @@ class ClassicConsumer(Client):
             session_timeout_ms=SESSION_MS,
             rebalance_timeout_ms=REBALANCE_MS,
             member_id=self.member_id,
+            group_instance_id=self.instance_id,
             protocol_type="consumer",
             protocols=[JoinGroupRequestProtocol(name="p", metadata=metadata)],
         )

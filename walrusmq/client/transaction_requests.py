@@ -37,9 +37,9 @@ SECOND_PROTOCOL = {PRODUCE: 12, INIT_PRODUCER_ID: 5, END_TXN: 5, TXN_OFFSET_COMM
 FEATURE, SECOND_LEVEL = "transaction.version", 2
 
 OLD_EPOCH = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
-ENDED = OLD_EPOCH | {ErrorCode.INVALID_TXN_STATE}
+ENDED = OLD_EPOCH | {ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE}
 """The broker has ended the transaction: it has timed out, or the producer is fenced."""
-NOT_OPEN = ENDED | {ErrorCode.INVALID_PRODUCER_ID_MAPPING, ErrorCode.TRANSACTION_ABORTABLE}
+NOT_OPEN = ENDED | {ErrorCode.INVALID_PRODUCER_ID_MAPPING}
 """The coordinator has no such transaction that could commit."""
 WITHOUT_EFFECT = NOT_OPEN | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
 """Other errors, such as NOT_COORDINATOR, can come after a commit was written."""

@@ -316,7 +316,8 @@ class Transactions:
                 raise
             self.fail(error)
             # A repeated commit succeeds if the first one did, unless the epoch has changed in between.
-            is_certain = not self.requests.unanswered_commits or error.code == ErrorCode.INVALID_TXN_STATE
+            is_aborted = error.code in (ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE)
+            is_certain = is_aborted or not self.requests.unanswered_commits
             transaction.outcome = Outcome.ABORTED if is_certain else Outcome.UNKNOWN
 
     def _too_late(self) -> Timeout:

@@ -220,3 +220,38 @@ def test_the_policy_decides_whether_a_running_group_changes_its_type(policy, mix
     world.restart()
     settle(world)
     assert (world.group.group_type, len(old.owned)) == (afterwards, 4)
+
+
+@pytest.mark.parametrize("others", [0, 1])
+def test_a_static_member_that_has_crashed_takes_its_seat_at_once_with_the_classic_protocol(others):
+    world = World(4)
+    crashed = Consumer(world, TOPIC, instance_id="pod")
+    for _ in range(others):
+        Consumer(world, TOPIC)
+    settle(world)
+    world.clients.remove(crashed)
+    again = ClassicConsumer(world, TOPIC, instance_id="pod")
+    settle(world)
+    assert again.owned == crashed.owned != set()
+    assert crashed.member_id not in world.group.members
+
+
+def test_classic_members_with_different_epochs_keep_their_partitions_when_the_group_turns_classic():
+    world = World(6)
+    quick, slow = (ClassicConsumer(world, TOPIC, is_cooperative=True) for _ in range(2))
+    leaving = Consumer(world, TOPIC)
+    settle(world, 30)
+    world.clients.remove(slow)
+    leaving.beat(subscribed_topic_names=[])
+    settle(world)
+    assert quick.epoch > slow.epoch
+    leaving.leave()
+    world.finish()
+    world.clients.append(slow)
+    had = set(slow.owned)
+    for _ in range(12):
+        settle(world, 1)
+        assert slow.error_code != ErrorCode.ILLEGAL_GENERATION
+        assert slow.owned & had
+    assert world.group.group_type == "classic"
+    assert len(quick.owned | slow.owned) == 6

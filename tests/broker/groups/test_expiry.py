@@ -79,6 +79,21 @@ def test_offsets_of_a_group_without_members_expire_individually(tmp_path: Path) 
     run(tmp_path, first, second)
 
 
+def test_a_fresh_commit_stays_however_long_its_group_has_been_empty(tmp_path: Path) -> None:
+    async def scenario(node: Node, wire: Wire, clock: MovedClock) -> None:
+        await stable_member(wire, "g", metadata=subscription("t"))
+        identity = MemberIdentity(group_instance_id="i")
+        assert (await wire.ask(LeaveGroupRequest(group_id="g", members=[identity]), 5)).error_code == 0
+        clock.ms += 3 * RETENTION_MS
+        assert await commit(wire, "g", 1) == 0
+        for passed_ms, offset in ((RETENTION_MS - 1, 1), (1, -1)):
+            clock.ms += passed_ms
+            await node.coordinator.expire_offsets()
+            assert await committed(wire, "g") == (offset, "")
+
+    run(tmp_path, scenario)
+
+
 def test_subscribed_offsets_expire_only_after_the_last_member_leaves(tmp_path: Path) -> None:
     async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
         member = await stable_member(wire, "g", metadata=subscription("t"))

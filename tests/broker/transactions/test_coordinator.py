@@ -135,11 +135,30 @@ async def test_a_transaction_is_aborted_at_its_deadline_and_its_producer_can_go_
         producer = await started(wire, protocol=protocol, timeout_ms=1)
         assert await producer.add("t", 0) == [0]
         await settled(node)
-        assert await producer.commit() == (ErrorCode.PRODUCER_FENCED if protocol == 1 else ErrorCode.INVALID_TXN_STATE)
+        assert await producer.commit() == (
+            ErrorCode.PRODUCER_FENCED if protocol == 1 else ErrorCode.TRANSACTION_ABORTABLE
+        )
         assert protocol == 1 or await producer.abort() == 0
         assert [await producer.init(**producer.identity), await producer.write("t", b"a")] == [0, 0]
         assert await log_of(wire) == ["abort", b"a"]
         assert node.services.transactions().counts == {"timed_out": 1}
+
+
+@pytest.mark.parametrize(
+    ("client_id", "code"),
+    [("billing", ErrorCode.TRANSACTION_ABORTABLE), ("app-StreamThread-12-producer", ErrorCode.INVALID_PRODUCER_EPOCH)],
+)
+async def test_a_commit_after_a_timeout_gets_the_error_that_its_client_recovers_from(tmp_path, client_id, code):
+    async with node_with_topic(tmp_path) as (node, wire):
+        wire.client_id = client_id
+        producer = await started(wire)
+        assert await producer.write("t", b"late") == 0
+        await node.services.transactions().time_out("x")
+        assert [await producer.commit_offset("g", 1), await producer.commit()] == [code, code]
+        assert [await producer.abort(), await producer.write("t", b"a"), await producer.commit()] == [0, 0, 0]
+        await started(wire)
+        assert await producer.commit() == ErrorCode.PRODUCER_FENCED
+        assert await producer.commit_offset("g", 1) == ErrorCode.INVALID_PRODUCER_EPOCH
 
 
 @both_protocols
