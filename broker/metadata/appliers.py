@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     DERIVED_EPOCH,
     EXPLICIT_EPOCHS_LEVEL,
     TRANSACTIONS_LEVEL,
+    TURNS_LEVEL,
     AllocateProducerIds,
     AssignPartition,
     CreatePartitions,
@@ -49,7 +50,7 @@ from walrusmq.broker.metadata.refusals import (
     NodeRemoved,
 )
 from walrusmq.broker.metadata.segment_appliers import SEGMENT_APPLIERS
-from walrusmq.broker.metadata.store_claim import ClaimStore, claimed
+from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder, StoreClaim, claimed
 from walrusmq.broker.metadata.users import USER_APPLIERS
 from walrusmq.protocol.errors import (
     InvalidPartitions,
@@ -306,14 +307,31 @@ def _raise_floors(image: ImageState, index: int, command: RaiseFloors) -> None:
     epoch = checked_epoch(command.leader_epoch)
     image.next_producer_id = max(image.next_producer_id, command.producer_id)
     image.first_epochs.floor = max(image.first_epochs.floor, epoch)
-    image.store = image.store._replace(folder="")  # the original may still run, and has objects that this copy lacks
+    if not command.keeps_folder:  # the original may still run, and has objects that this copy lacks
+        _change_claim(image, image.store._replace(folder=""))
     for topic in image.topics.values():
         topic.epoch_floor = max(topic.epoch_floor, epoch)
         topic.offset_floor = max(topic.offset_floor, command.offset)
 
 
 def _claim_store(image: ImageState, index: int, command: ClaimStore) -> None:
-    image.store = claimed(image.store, command)
+    _change_claim(image, claimed(image.store, command))
+
+
+def _change_claim(image: ImageState, claim: StoreClaim) -> None:
+    if claim.folder != image.store.folder and image.feature_level >= TURNS_LEVEL:
+        image.store_line = image.store_line.after_leaving(image.store.folder)
+    image.store = claim
+
+
+def _begin_turn(image: ImageState, index: int, command: BeginTurn) -> None:
+    if (command.folder, command.turn) == (image.store.folder, image.store_line.turn + 1):
+        image.store_line = image.store_line._replace(turn=command.turn, writer=command.writer, missed_by=())
+
+
+def _miss_folder(image: ImageState, index: int, command: MissFolder) -> None:
+    missed_by = {*image.store_line.missed_by, command.node_id} & image.nodes.keys()
+    image.store_line = image.store_line._replace(missed_by=tuple(sorted(missed_by)))
 
 
 def _changed(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:
@@ -344,6 +362,8 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     MarkLeaving: _mark_leaving,
     RemoveNode: remove_node,
     ClaimStore: _claim_store,
+    BeginTurn: _begin_turn,
+    MissFolder: _miss_folder,
     ChangeAcls: lambda image, _, command: change_acls(image.acls, command),
     SetQuotas: lambda image, _, command: set_quotas(image.quotas, command.quotas),
 }

@@ -34,7 +34,7 @@ from walrusmq.broker.metadata.commands import (
     UnregisterNode,
 )
 from walrusmq.broker.metadata.quotas import SetQuotas
-from walrusmq.broker.metadata.store_claim import ClaimStore
+from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage, UnsupportedVersion
@@ -77,7 +77,7 @@ COMMAND_TYPES = (
     CommandType(11, CompactSegment, (1, 4)),
     CommandType(12, EndSession, (1,)),
     CommandType(13, MoveSegment, (1,)),
-    CommandType(14, RaiseFloors, (2,)),
+    CommandType(14, RaiseFloors, (2, 5)),
     CommandType(15, SetHolders, (3, 4)),
     CommandType(16, AssignPartition, (3,)),
     CommandType(17, MarkLeaving, (3,)),
@@ -88,6 +88,8 @@ COMMAND_TYPES = (
     CommandType(22, ChangeAcls, (4,)),
     CommandType(23, SetQuotas, (4,)),
     CommandType(30, ClaimStore, (4,)),
+    CommandType(31, BeginTurn, (5,)),
+    CommandType(32, MissFolder, (5,)),
 )
 """A command's number is never reused."""
 

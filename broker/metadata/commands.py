@@ -13,14 +13,14 @@ from enum import IntEnum
 
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.quotas import SetQuotas
-from walrusmq.broker.metadata.store_claim import ClaimStore
+from walrusmq.broker.metadata.store_claim import BeginTurn, ClaimStore, MissFolder
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int8, Int16, Int32, Int64, String, Uint16, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 4
+FEATURE_LEVEL = 5
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 EXPLICIT_EPOCHS_LEVEL = 2
 """From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
@@ -31,6 +31,8 @@ TRANSACTIONS_LEVEL = SECURITY_LEVEL = 4
 """From this level on, the metadata has open transactions, group configs, users, ACLs and quotas."""
 STORE_LEVEL = 4
 """From this level on, the object store can hold segments."""
+TURNS_LEVEL = 5
+"""From this level on, a cluster takes turns in its folder of the object store, which tells it apart from a clone."""
 AUTO_COPIES = 0
 """In place of a number of copies: three, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100
@@ -325,7 +327,7 @@ class SetFeatureLevel:
     level: int = field(Int16, "0+")
 
 
-@message(api_key=None, kind="data", versions="0", flexible="0+")
+@message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class RaiseFloors:
     """The metadata is an older copy, and clients may know more than it does. Whatever is new begins at these values.
 
@@ -335,6 +337,8 @@ class RaiseFloors:
     producer_id: int = field(Int64, "0+")
     leader_epoch: int = field(Int32, "0+")
     offset: int = field(Int64, "0+")
+    keeps_folder: bool = field(Bool, "1+", ignorable=True)
+    """Whether only a node is a copy, and not its cluster. Otherwise it leaves its folder in the object store."""
 
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
@@ -432,4 +436,6 @@ Command = (
     | SetCredentials
     | DeleteCredential
     | ClaimStore
+    | BeginTurn
+    | MissFolder
 )

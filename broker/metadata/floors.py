@@ -28,13 +28,14 @@ def offset_beyond(end_offset: int, now_ms: int) -> int:
     return by_clock if by_clock > end_offset else end_offset + OFFSET_STEP
 
 
-def floors_beyond(image: ClusterImage, now_ms: int) -> RaiseFloors:
+def floors_beyond(image: ClusterImage, now_ms: int, *, keeps_folder: bool = False) -> RaiseFloors:
     """The command for an image that may be an older copy."""
     epoch = max((now_ms - ORIGIN_MS) // EPOCH_MS, image.applied_index + EPOCH_STEP)
     return RaiseFloors(
         producer_id=max(_number_at(now_ms), image.next_producer_id + PRODUCER_ID_STEP),
         leader_epoch=min(epoch, HIGHEST_NAMED_EPOCH),
         offset=offset_beyond(0, now_ms),
+        keeps_folder=keeps_folder,
     )
 
 

@@ -40,6 +40,12 @@ def is_gathered(config: LogConfig) -> bool:
     return config.compaction is not None or config.is_reserved
 
 
+def is_left_to_store(segment: SealedSegment, config: LogConfig) -> bool:
+    """Whether the nodes have given up a stored segment. Compaction still needs it on the leader."""
+    left = int(config.compaction is not None and config.has_local_retention)
+    return bool(segment.stored_key) and config.relies_on_store and len(segment.members) <= left
+
+
 def wanted_holders(
     image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig,
     given_up: Container[int] = (), passed_over: Container[int] = (),
@@ -47,7 +53,7 @@ def wanted_holders(
     """The nodes that should hold the segment. Each is live, or holds it already.
 
     ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't take a copy now.
-    A holder is only left out if there are enough others, or if the segment is stored.
+    A holder is only left out if there are enough others. Only local retention leaves a segment to the store.
     """
     present, leader = segment.members, partition.open.leader
     staying = [each for each in present if each in image.nodes and not image.nodes[each].is_leaving]
@@ -55,10 +61,10 @@ def wanted_holders(
     if not segment.size_bytes:  # there is nothing to copy, but a node can't leave while a segment names it
         return list(present) if len(staying) == len(present) else staying or able[:1] or list(present)
     count = possible_copies(image, partition.copies)
-    if segment.stored_key and config.relies_on_store:  # only compaction needs a new copy
-        kept = [each for each in staying if image.is_live(each) or each not in given_up]
-        needs_it = config.compaction is not None and (leader in able or leader in kept)
-        return list(dict.fromkeys([leader, *kept] if needs_it else kept))[:count]
+    if is_left_to_store(segment, config):
+        if config.compaction is None:
+            return []
+        count = 1
     live = [each for each in staying if image.is_live(each)]
     willing = [each for each in able if not is_draining(image, each)]
     likely = _likely_members(image, partition, segment, config, count)
@@ -69,7 +75,8 @@ def wanted_holders(
     if is_gathered(config) or partition.former_assigned:
         first += [each for each in partition.assigned if each in live or each in willing]
     awaited: list[int] = []
-    if len(live_holders(image, segment)) >= min_insync(image, partition, config):
+    is_safe = bool(segment.stored_key) and config.relies_on_store
+    if is_safe or len(live_holders(image, segment)) >= min_insync(image, partition, config):
         awaited = [each for each in (*staying, *likely) if not image.is_live(each) and each not in given_up]
     chosen = list(dict.fromkeys([*first, *live, *awaited]))[:count]
     turn = segment.id % len(willing) if willing else 0  # so that the nodes take turns

@@ -191,7 +191,7 @@ class ClusterImage(ImageState):
         self.group_configs = decoded.group_configs
         self.metrics_configs = decoded.metrics_configs
         self.users = decoded.users
-        self.store = decoded.store
+        self.store, self.store_line = decoded.store, decoded.store_line
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts

@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.quotas import Quotas
-from walrusmq.broker.metadata.store_claim import StoreClaim
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
 from walrusmq.broker.metadata.users import Users
 from walrusmq.protocol.errors import (
     UnknownTopicId,
@@ -58,6 +58,7 @@ class ImageState:
         """The configs of subscriptions to client metrics, by name. They have no effect."""
         self.users = Users()
         self.store = StoreClaim()
+        self.store_line = StoreLine()
         self.partition_count = 0
         self.sealed_segment_count = 0
         self.led_counts: Counter[int] = Counter()

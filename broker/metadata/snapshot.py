@@ -21,7 +21,7 @@ from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
-from walrusmq.broker.metadata.store_claim import StoreClaim
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
@@ -161,6 +161,11 @@ class SavedImage:
     store_folder: str = field(String, "7+", ignorable=True)
     store_floor: int = field(Int64, "7+", ignorable=True)
     metrics_configs: list[SavedConfigs] = field(Array(SavedConfigs), "7+", tag=0)
+    store_turn: int = field(Int64, "7+", tag=1)
+    store_writer: str = field(String, "7+", tag=2)
+    store_missed_by: list[int] = field(Array(Int32), "7+", tag=3)
+    store_former_folder: str = field(String, "7+", tag=4)
+    store_origins: str = field(String, "7+", tag=5)
 
 
 class DecodedImage(NamedTuple):
@@ -181,6 +186,7 @@ class DecodedImage(NamedTuple):
     first_epochs: FirstEpochs
     users: Users
     store: StoreClaim
+    store_line: StoreLine
     may_have_zero_epochs: bool
     shared: dict[tuple[int, ...], tuple[int, ...]]
 
@@ -217,6 +223,11 @@ def encode_image(image: ImageState) -> Steps[bytes]:
         store_owner=image.store.owner,
         store_folder=image.store.folder,
         store_floor=image.store.floor,
+        store_turn=image.store_line.turn,
+        store_writer=image.store_line.writer,
+        store_missed_by=list(image.store_line.missed_by),
+        store_former_folder=image.store_line.former_folder,
+        store_origins=image.store_line.origins,
         first_epoch_floor=image.first_epochs.floor,
         first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
@@ -276,6 +287,13 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         first_epochs=first_epochs,
         users=(yield from loaded_users(saved.users, saved.decoy_key)),
         store=StoreClaim(saved.store_owner, saved.store_folder, saved.store_floor),
+        store_line=StoreLine(
+            saved.store_turn,
+            saved.store_writer,
+            tuple(saved.store_missed_by),
+            saved.store_former_folder,
+            saved.store_origins,
+        ),
         may_have_zero_epochs=version != LEVEL_1_VERSION,
         shared=shared,
     )

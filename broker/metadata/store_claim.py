@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from walrusmq.protocol.primitives import Int64, String
+from walrusmq.protocol.primitives import Int32, Int64, String
 from walrusmq.protocol.schema import field, message
 
 SEGMENTS = "segments"
@@ -38,6 +38,40 @@ def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
     """The claim after the command."""
     folder = command.folder if command.folder and command.replaced_folder == claim.folder else claim.folder
     return StoreClaim(claim.owner or command.owner, folder, max(claim.floor, command.floor))
+
+
+class StoreLine(NamedTuple):
+    """What tells this cluster apart from its copies, and where it comes from. It counts from `TURNS_LEVEL` on."""
+
+    turn: int = 0
+    """The number of the last turn that was begun in the folder: see ``object_store.turns``."""
+    writer: str = ""
+    """The random name under which that turn was begun."""
+    missed_by: tuple[int, ...] = ()
+    """The nodes that have found nothing of the folder in the store, since that turn."""
+    former_folder: str = ""
+    """The folder that the cluster has left, because it is a copy or has one."""
+    origins: str = ""
+    """The restores that have led to this cluster, as ``object_store.lineage`` writes them."""
+
+    def after_leaving(self, folder: str) -> StoreLine:
+        return StoreLine(former_folder=folder or self.former_folder, origins=self.origins)
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class BeginTurn:
+    """The cluster is about to store this turn. It has no effect unless the turn is the next one in its folder."""
+
+    folder: str = field(String, "0+")
+    turn: int = field(Int64, "0+")
+    writer: str = field(String, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class MissFolder:
+    """A node finds nothing of the cluster's folder in the store."""
+
+    node_id: int = field(Int32, "0+")
 
 
 def segment_key(

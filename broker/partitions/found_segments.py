@@ -120,7 +120,9 @@ class StartupRepair:
             )
             return
         now_ms = self._clock.now_ms()
-        await self._propose(lambda: floors_beyond(self._image, now_ms))
+        # a copy becomes the controller only if most voters are copies
+        keeps_folder = self._proposer.log.leader != me.node_id
+        await self._propose(lambda: floors_beyond(self._image, now_ms, keeps_folder=keeps_folder))
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 
     def _is_suspect(self, topic: TopicImage, index: int) -> bool:

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, SECURITY_LEVEL
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, SECURITY_LEVEL, TURNS_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import KafkaError
 
@@ -45,6 +45,8 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
                 [each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key]
                 for each in credentials.values()
             )
+    if image.feature_level >= TURNS_LEVEL:
+        facts["store_line"] = image.store_line
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
         facts |= {f"{topic.name}/{index}": asdict(partition) for index, partition in enumerate(topic.partitions)}

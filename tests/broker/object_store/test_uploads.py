@@ -156,9 +156,9 @@ async def test_a_topic_can_only_ask_for_a_store_that_there_is(tmp_path: Path) ->
 async def test_a_new_node_serves_all_history_and_a_leaving_one_copies_nothing(tmp_path: Path) -> None:
     async with three_nodes(tmp_path, **in_memory(MemoryBucket())) as nodes:
         one, two, three = nodes
-        await create(nodes, leader=3)
+        await create(nodes, leader=3, local_retention_bytes="0")
         await write_segment(nodes, next_leader=2)
-        await stored(nodes)
+        await only_stored(nodes)
         await one.proposer.propose(MarkLeaving(node_id=3, is_leaving=True))
         await only_stored(nodes)
         await one.proposer.propose(RemoveNode(node_id=3, incarnation=three.me.incarnation, heirs=[1]))
@@ -175,8 +175,16 @@ async def test_the_store_stands_in_for_a_dead_holder_whose_removal_loses_nothing
         await three.kill()
         assert await consume(one, 10) == VALUES
         await one.proposer.propose(RemoveNode(node_id=3, incarnation=three.me.incarnation, heirs=[1]))
-        assert holders(one) == [set()]
         assert await consume(one, 10) == VALUES
+
+
+async def test_a_dead_holder_of_a_stored_segment_is_replaced(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **in_memory(MemoryBucket(), repair_delay_ms=100)) as nodes:
+        await create(nodes, leader=3)
+        await write_segment(nodes)
+        await stored(nodes)
+        await nodes[2].kill()
+        await until(lambda: holders(nodes[0]) in ([{1}], [{2}]))
 
 
 async def test_a_compacted_topic_stays_on_its_leader_alone_and_each_generation_is_stored(tmp_path: Path) -> None:
