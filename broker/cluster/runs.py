@@ -39,7 +39,7 @@ class Run:
         """Whether the metadata may be older than it was in an earlier run."""
         self._files: Files = store.files
         self._folder = store.folder
-        self._background = store.background
+        self._background = store.background.of(0)
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
 
     def look_back(self, restored: Restored) -> None:
