@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 __version__ = "0.1.0"
 
 _NO_WINDOWS = "WalrusMQ doesn't run on Windows: use WSL 2 or a container."
-_CLIENTS = (
+__all__ = [
     "Acl",
     "AclFilter",
     "Admin",
@@ -32,12 +32,12 @@ _CLIENTS = (
     "ShareConsumer",
     "ShareRecord",
     "TopicPartition",
-)
+]
 
 
 def __getattr__(name: str) -> Any:
     """Import the clients when they are first used, so that the broker starts without them."""
-    if name not in _CLIENTS:
+    if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     import walrusmq.client
 
@@ -45,4 +45,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return [*globals(), *_CLIENTS]
+    return [*globals(), *__all__]

@@ -242,7 +242,7 @@ class Producer(Blocking[AsyncProducer]):
         self._run(begin, lambda: self._client._leave(self._in_use))
 
     def commit_transaction(self) -> None:
-        """Commit the open transaction. It is over even if this raises."""
+        """Commit the open transaction. After OutcomeUnknown, call it again to learn the outcome."""
         self._end_transaction(self._client.commit_transaction)
 
     def abort_transaction(self) -> None:

@@ -23,6 +23,7 @@ from walrusmq.client import (
     TopicPartition,
     TransactionAborted,
     TransactionTimedOut,
+    Unreadable,
     transaction_requests,
 )
 from walrusmq.client.connection import Connection
@@ -274,16 +275,124 @@ async def test_after_an_unknown_outcome_the_consumer_goes_on_in_the_right_place(
     assert await values(bootstrap, f"{topic}-out", 2) == [b"0", b"1"]
 
 
-async def test_the_next_transaction_finishes_a_commit_that_ran_out_of_time(bootstrap: str, topic: str) -> None:
-    async with Producer(bootstrap, transactional_id=topic) as producer:
-        await producer.begin_transaction()
-        await producer.send(topic, b"in doubt")
-        with commits_lost(are_executed=False), pytest.MonkeyPatch.context() as patch:
-            patch.setattr(producer._accumulator, "timeout_s", 0.1)
+async def leave_in_doubt(producer: Producer, topic: str, *, is_executed: bool) -> None:
+    await producer.begin_transaction()
+    await producer.send(topic, b"in doubt")
+    with commits_lost(are_executed=is_executed), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(producer._accumulator, "timeout_s", 0.1)
+        for _ in range(2):
             with pytest.raises(OutcomeUnknown, match="may or may not"):
                 await producer.commit_transaction()
+
+
+@pytest.mark.parametrize("is_executed", [False, True])
+async def test_no_transaction_begins_until_a_commit_in_doubt_is_repeated(
+    bootstrap: str, topic: str, protocol: str, is_executed: bool
+) -> None:
+    async with Producer(bootstrap, transactional_id=topic) as producer:
+        await leave_in_doubt(producer, topic, is_executed=is_executed)
+        for _ in range(2):
+            with pytest.raises(OutcomeUnknown, match="no transaction can begin"):
+                await write(producer, topic, b"refused")
+        await producer.commit_transaction()
         await write(producer, topic, b"next")
     assert await values(bootstrap, topic, 2) == [b"in doubt", b"next"]
+
+
+@pytest.mark.parametrize("is_executed", [False, True])
+async def test_a_commit_in_doubt_is_aborted_unless_that_is_too_late(
+    bootstrap: str, topic: str, protocol: str, is_executed: bool
+) -> None:
+    async with Producer(bootstrap, transactional_id=topic) as producer:
+        await leave_in_doubt(producer, topic, is_executed=is_executed)
+        with pytest.raises(ClientError, match="it has committed") if is_executed else contextlib.nullcontext():
+            await producer.abort_transaction()
+        await write(producer, topic, b"next")
+    assert await values(bootstrap, topic, 1 + is_executed) == [b"in doubt"] * is_executed + [b"next"]
+
+
+async def test_closing_does_not_commit_what_is_in_doubt(bootstrap: str, topic: str, protocol: str) -> None:
+    async with Producer(bootstrap, transactional_id=topic) as producer:
+        await leave_in_doubt(producer, topic, is_executed=False)
+    async with Producer(bootstrap) as producer:
+        await producer.send(topic, b"after")
+    assert await values(bootstrap, topic, 1) == [b"after"]
+
+
+async def test_a_cancelled_commit_that_went_unanswered_must_be_repeated_too(bootstrap: str, topic: str) -> None:
+    async with Producer(bootstrap, transactional_id=topic) as producer:
+        with commits_lost(are_executed=False) as lost:
+            writing = asyncio.create_task(write(producer, topic, b"in doubt"))
+            await until(lambda: lost)
+            writing.cancel()
+        assert await values(bootstrap, topic, 1) == [b"in doubt"]
+        with pytest.raises(OutcomeUnknown, match="no transaction can begin"):
+            await producer.begin_transaction()
+        await producer.commit_transaction()
+        await producer.begin_transaction()
+
+
+async def gather(consumer: Consumer, count: int) -> list[int]:
+    found: list[int] = []
+    while len(found) < count:
+        try:
+            found.append((await consumer.getone()).value)
+        except Unreadable as error:
+            consumer.seek(TopicPartition(error.topic, error.partition), error.offset + 1)
+    return found
+
+
+def unless_two(value: bytes) -> int:
+    if value == b"2":
+        raise Mistake
+    return int(value)
+
+
+async def test_an_abort_returns_the_records_before_a_seek_and_not_the_skipped_ones(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 8)
+    async with (
+        member(bootstrap, topic, value_deserializer=unless_two) as consumer,
+        Producer(bootstrap, transactional_id=topic) as producer,
+    ):
+        assert await gather(consumer, 3) == [0, 1, 3]
+        consumer.seek(TopicPartition(topic, 0), 6)
+        for _ in range(2):
+            await producer.begin_transaction(consumer)
+            await producer.abort_transaction()
+            assert [each.value async for each in consumer.read(until="end")] == [0, 1, 3, 6, 7]
+
+
+@pytest.mark.parametrize("way", ["transaction", "process"])
+async def test_a_seek_past_an_unreadable_record_skips_no_record_that_was_taken_back(
+    bootstrap: str, topic: str, way: str
+) -> None:
+    await fill(bootstrap, topic, 4)
+    async with (
+        member(bootstrap, topic, value_deserializer=unless_two) as consumer,
+        Producer(bootstrap, transactional_id=topic) as producer,
+    ):
+
+        async def read() -> None:
+            if way == "process":
+                await consumer.process(lambda _: asyncio.Event().wait(), concurrency=3, order="none")
+            async with producer.transaction(consumer):
+                async for _ in consumer:
+                    pass
+
+        with pytest.raises(Unreadable, match="at offset 2"):
+            await read()
+        consumer.seek(TopicPartition(topic, 0), 3)
+        assert [each.value async for each in consumer.read(until="end")] == [0, 1, 3]
+
+
+async def test_a_listeners_commit_covers_no_record_of_a_coming_transaction(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 4, partitions=2)
+    consumer = member(bootstrap, topic, on_revoked=lambda _: consumer.commit())
+    async with consumer, Producer(bootstrap, transactional_id=topic) as producer:
+        await copy_one(consumer, producer, topic)
+        assert len([each async for each in consumer.read(until="end")]) == 3
+    async with member(bootstrap, topic) as consumer:
+        assert len([each async for each in consumer.read(until="end")]) == 3
 
 
 async def test_cancellations_at_any_moment_lose_and_repeat_nothing(

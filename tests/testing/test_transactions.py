@@ -8,7 +8,14 @@ from collections.abc import Iterator
 import pytest
 
 from walrusmq.blocking import Admin, Consumer, Producer
-from walrusmq.client import BrokerError, Fenced, OutcomeUnknown, TransactionTimedOut, transaction_requests
+from walrusmq.client import (
+    BrokerError,
+    Fenced,
+    OutcomeUnknown,
+    TransactionAborted,
+    TransactionTimedOut,
+    transaction_requests,
+)
 from walrusmq.testing import Broker, Cluster
 from walrusmq.testing.wire import ExistingBroker
 
@@ -116,9 +123,44 @@ def test_each_request_of_a_transaction_can_fail(
 
 
 def test_a_reset_aborts_open_transactions(kit: Broker | Cluster) -> None:
-    with begun(kit, b"x"):
+    with begun(kit, b"x") as producer:
         kit.reset()
         assert kit.transactions == {"id": "CompleteAbort"}
+        with pytest.raises(TransactionTimedOut, match="before its transaction_timeout_ms"):
+            producer.commit_transaction()
+
+
+@pytest.mark.parametrize("second_level", [2, 99])
+def test_a_repeated_commit_learns_that_the_transaction_has_timed_out(
+    walrus: Broker, second_level: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transaction_requests, "SECOND_LEVEL", second_level)
+    with begun(walrus, b"x") as producer:
+        with walrus.drop_connection("EndTxn", times=None), monkeypatch.context() as patch:
+            patch.setattr(producer._client._accumulator, "timeout_s", 0.1)
+            with pytest.raises(OutcomeUnknown):
+                producer.commit_transaction()
+        walrus.time_out_transaction("id")
+        for _ in range(2):
+            with pytest.raises(TransactionTimedOut):
+                producer.commit_transaction()
+        producer.begin_transaction()
+
+
+def test_the_same_cause_raises_the_same_error_at_every_try(walrus: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    with begun(walrus, b"x", request_timeout_ms=1000) as producer:
+        walrus.fail("Produce", error="INVALID_RECORD")
+        for call in [lambda: producer.send("t", b"y")] * 2 + [producer.commit_transaction] * 2:
+            with pytest.raises(BrokerError, match="INVALID_RECORD"):
+                call()
+        producer.begin_transaction()
+        producer.send("t", b"x")
+        walrus.kill()
+        monkeypatch.setattr(producer._client._accumulator, "timeout_s", 0.1)
+        producer.enqueue("t", b"y")
+        for call in (producer.commit_transaction, producer.begin_transaction, producer.begin_transaction):
+            with pytest.raises(TransactionAborted):
+                call()
 
 
 def test_a_group_with_the_new_protocol_is_shown_and_disrupted(kit: Broker | Cluster) -> None:

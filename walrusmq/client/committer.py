@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Mapping
 
 from walrusmq.client.backoff import Backoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.committed import FIRST_VERSION_WITH_IDS, fetch_some_committed, send_commit
+from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.member import JOIN_AGAIN, Member
@@ -42,8 +44,8 @@ class Committer:
         self._fetcher = fetcher
         self._turn = asyncio.Lock()
         self._pending: set[asyncio.Future[None]] = set()
-        self._doubts: dict[Position, tuple[bytes, int]] = {}
-        """The topic id and the offset that a transaction may have committed."""
+        self._doubts: dict[Position, tuple[bytes, int, int | None]] = {}
+        """The topic id and the offset that a transaction may have committed, and where the position went back to."""
         self._has_doubts = asyncio.Event()
         self._knows_ids = True
         """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
@@ -98,13 +100,19 @@ class Committer:
         """A transaction may have committed these offsets. Their partitions wait until the group knows."""
         for position, offset in offsets.items():
             self._fetcher.hold(position, IN_DOUBT)
-            self._doubts[position] = position.topic_id, offset
+            self._doubts[position] = position.topic_id, offset, position.next_offset
             self._has_doubts.set()
 
     async def resolve_doubts(self) -> None:
         """Run forever. The coordinator withholds an offset until its transaction has ended."""
+        loop, warn_at = asyncio.get_running_loop(), None
         while True:
-            await self._has_doubts.wait()
+            if not self._doubts or warn_at is None:
+                await self._has_doubts.wait()
+                warn_at = loop.time() + SILENCE_S
+            if loop.time() >= warn_at:
+                warn_at, waiting = math.inf, ", ".join(map(str, self._doubts))
+                log.warning("reading %s waits for the outcome of a transaction: repeat its commit to find out", waiting)
             asked = list(self._doubts)
             try:
                 committed, pending = await fetch_some_committed(
@@ -123,10 +131,11 @@ class Committer:
                 self._has_doubts.clear()
 
     def _resolve(self, position: Position, committed: int | None) -> None:
-        topic_id, offset = self._doubts.pop(position)
+        topic_id, offset, origin = self._doubts.pop(position)
         if position.topic_id == topic_id and committed == offset and self._fetcher.has(position):
-            self._fetcher.seek(position, offset)
-            position.committed = offset
+            if position.next_offset == origin or (position.next_offset or 0) < offset:  # else the caller has gone on
+                self._fetcher.seek(position, offset)
+            position.confirm(offset)
         self._fetcher.release(position, IN_DOUBT)
 
     def _handled(self) -> Offsets:
@@ -155,7 +164,7 @@ class Committer:
             codes = await self._send_to_their_topics(requested, ids) if requested else {}
             for position, code in codes.items():
                 if not code and position.topic_id == ids[position]:
-                    position.committed = requested[position]
+                    position.confirm(requested[position])
             refused = {each: code for each, code in codes.items() if code}
             deleted = await self.deleted({each: ids[each] for each, code in refused.items() if code in UNKNOWN_TOPIC})
             for position, code in refused.items():

@@ -52,8 +52,6 @@ class Consumed:
         self._member = member
         self._reader = reader
         self._committer = committer
-        self._restarts: dict[Position, tuple[bytes, int]] = {}
-        """Where each partition goes back to, with its topic's id. A seek inside the transaction is undone too."""
         self._offsets: dict[Position, tuple[bytes, int]] = {}
         self._is_over = False
 
@@ -71,9 +69,6 @@ class Consumed:
         if any(each.is_shared for each in positions):
             raise ValueError("process() reads ahead, so its records can't be part of a transaction: use batches()")
         self._is_over, self._reader.is_in_transaction = False, True
-        for each in positions:
-            if each.restart is not None and IN_DOUBT not in each.holds:
-                self._restarts[each] = each.topic_id, each.restart
 
     async def take_offsets(self) -> None:
         """The transaction covers what has been returned up to now. Raises TransactionAborted."""
@@ -134,7 +129,11 @@ class Consumed:
         offsets = {each: offset for each, (topic_id, offset) in self._offsets.items() if each.topic_id == topic_id}
         if outcome is Outcome.COMMITTED:
             for position, offset in offsets.items():
-                position.committed = position.floor = offset
+                if (position.next_offset or 0) >= offset:
+                    position.floor = offset
+                position.confirm(offset)
+            for position in reader.fetcher.positions.values():
+                position.keep_seeks()
         else:
             self._go_back()
             if outcome is Outcome.UNKNOWN:
@@ -145,11 +144,8 @@ class Consumed:
     def _go_back(self) -> None:
         fetcher, self._reader.lost = self._reader.fetcher, None
         for position in fetcher.positions.values():
-            topic_id, offset = self._restarts.get(position, (None, None))
-            if topic_id != position.topic_id:
-                offset = position.restart
-            if offset is not None and (position.has_uncommitted or offset != position.restart):
-                fetcher.seek(position, offset)
+            if position.go_back():
+                fetcher.moved(position)
 
     async def _run(self, work: Coroutine[Any, Any, T]) -> T:
         loop = self._reader.loop

@@ -17,14 +17,14 @@ from walrusmq.client.committed import fetch_committed
 from walrusmq.client.consumed import Consumed
 from walrusmq.client.counting import count_records
 from walrusmq.client.deserializers import Deserializers
-from walrusmq.client.errors import AsyncioOnly, Closed, check_offset, check_positive
+from walrusmq.client.errors import AsyncioOnly, Closed, Unreadable, check_offset, check_positive
 from walrusmq.client.fetcher import Fetcher
 from walrusmq.client.group import Group, GroupSettings
 from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.listeners import Listener, Listeners
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.member import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Member
-from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.positions import USER, Position
 from walrusmq.client.processing import ORDERS, Processor
@@ -144,6 +144,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         self._member: Member | None = None
         self._watching: asyncio.Task[None] | None = None
         self._closing = asyncio.Lock()
+        self._uses_transactions = False
         if group is not None:
             if not topics and pattern is None:
                 raise ValueError("a consumer in a group needs at least one topic, or a pattern")
@@ -352,12 +353,25 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 dead_letters = await stack.enter_async_context(Producer(**self._connecting)), dead_letter
             records = reader.each() if until is None else self._until(until)
             processor = Processor(reader, handle_one, order=order, retries=retries, dead_letters=dead_letters)
-            await processor.run(records, concurrency, self._closing)
+            try:
+                await processor.run(records, concurrency, self._closing)
+            except Unreadable as error:
+                if position := reader.fetcher.positions.get(TopicPartition(error.topic, error.partition)):
+                    position.unreadable = error.offset
+                raise
 
     def seek(self, where: TopicPartition, offset: int) -> None:
-        """Move to this offset in one partition."""
+        """Move to this offset in one partition. A seek just past an `Unreadable` record skips no other.
+
+        The records that were returned before it stay uncommitted, so an aborted transaction returns them again.
+        """
         check_offset(offset)
-        self._running().fetcher.seek(self._position(where), offset)
+        self._seek(self._position(where), offset, NO_TOPIC_ID)
+
+    def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
+        reader = self._running()
+        is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling  # no retry repeats a listener
+        reader.fetcher.seek_for_caller(position, offset, topic_id, is_in_transaction=is_in_transaction)
 
     @bounded
     async def seek_to(self, moment: Moment, *partitions: TopicPartition) -> None:
@@ -376,7 +390,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             self._cluster, {position.where: timestamp for position in positions}, self._isolation
         )
         for position in filter(reader.fetcher.has, positions):
-            reader.fetcher.seek(position, found[position.where], ids[position.where.topic])
+            position.unreadable = None
+            self._seek(position, found[position.where], ids[position.where.topic])
 
     async def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """The same as ``seek_to("earliest")``."""
@@ -419,8 +434,12 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
-        if offsets is None and not self._listeners.is_calling:  # a listener can't speak for the loop
-            reader.progress.finish()
+        if not self._listeners.is_calling:  # a listener can't speak for the loop
+            self._uses_transactions = reader.is_in_transaction
+            if offsets is None:
+                reader.progress.finish()
+        elif offsets is None and self._uses_transactions:  # no record is handled before its transaction commits
+            return
         for offset in (offsets or {}).values():
             check_offset(offset)
         await self._group.committer.commit(offsets)
@@ -456,6 +475,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._group is None or self._settings.auto_commit_interval_ms is not None:
             raise ValueError("a consumer in a transaction needs a `group`, and enable_auto_commit=False")
+        self._uses_transactions = True
         return Consumed(self._group.member, reader, self._group.committer)
 
     def _position(self, where: TopicPartition) -> Position:

@@ -33,6 +33,7 @@ class Deserializers:
                     presented.append(self.of_one(record))
                 except Unreadable:
                     if not presented:
+                        position.unreadable = record.offset
                         raise
                     break
             if self._tracer is not None:

@@ -135,7 +135,7 @@ class Fenced(ClientError):
 class OutcomeUnknown(ClientError):
     """A commit wasn't answered, so the transaction has either committed or not, as a whole.
 
-    Its consumer finds out which, and continues in the right place.
+    Its consumer finds out which, and continues in the right place. Without one, repeat `Producer.commit_transaction`.
     """
 
 

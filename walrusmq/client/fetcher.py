@@ -90,11 +90,20 @@ class Fetcher:
         """Stop fetching a partition."""
         self.seek(self.positions.pop(where), None)
 
-    def seek(self, position: Position, offset: int | None, topic_id: bytes = NO_TOPIC_ID) -> None:
+    def seek(self, position: Position, offset: int | None) -> None:
+        """Move to an offset."""
+        position.seek(offset)
+        self.moved(position)
+
+    def seek_for_caller(self, position: Position, offset: int, topic_id: bytes, *, is_in_transaction: bool) -> None:
         """Move to an offset, which may belong to a new topic of that name."""
         if topic_id not in (NO_TOPIC_ID, position.topic_id):
             self._switch_topic(position, topic_id)
-        position.seek(offset)
+        position.seek_for_caller(offset, is_in_transaction=is_in_transaction)
+        self.moved(position)
+
+    def moved(self, position: Position) -> None:
+        """Fetch from where a position is now."""
         self.outages.end(position)
         self.look_at(position)
 
@@ -222,8 +231,7 @@ class Fetcher:
 
     def _switch_topic(self, position: Position, topic_id: bytes) -> None:
         self._leave_session(position)
-        position.old_topic_id, position.topic_id = position.topic_id, topic_id
-        position.reset(EARLIEST)
+        position.begin_topic(topic_id, EARLIEST)
         self.topics_changed.set()
 
     async def _find_offsets(self, leader: int) -> None:

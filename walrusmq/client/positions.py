@@ -11,6 +11,7 @@ from walrusmq.client.errors import ClientError, Unreadable
 from walrusmq.client.isolation import Aborts
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.records import Record
+from walrusmq.client.uncommitted import Uncommitted
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.fetch import AbortedTransaction
 from walrusmq.protocol.records.header import CODEC_AT, CONTROL, TRANSACTIONAL
@@ -41,11 +42,13 @@ class Position:
     __slots__ = (
         "_after",
         "_batches",
+        "_before_seeks",
         "_chunks",
         "_handed",
         "_handled",
         "_header",
-        "_sought",
+        "_origin",
+        "_skips",
         "_unhandled",
         "_unpacked_bytes",
         "at",
@@ -62,7 +65,9 @@ class Position:
         "old_topic_id",
         "start_at",
         "topic_id",
+        "uncommitted",
         "unpacked",
+        "unreadable",
         "until",
         "where",
     )
@@ -86,7 +91,7 @@ class Position:
         self.until: int | None = None
         """Where reading to the end stops, once that has been looked up."""
         self._unpacked_bytes = 0
-        self.seek(offset)
+        self._forget(offset)
 
     def __repr__(self) -> str:
         return str(self.where)
@@ -116,18 +121,74 @@ class Position:
         """A range has the offsets of markers and aborted records. No two ranges are next to each other."""
         self._chunks: Iterator[list[Record]] | None = None
         """The rest of the batch that is being unpacked."""
+        self._skips = [each for each in self.uncommitted.skipped if offset is not None and each.stop > offset]
+        """The ranges ahead that the caller has skipped before the position went back."""
 
-    def seek(self, offset: int | None) -> None:
-        """Move, and let commits follow even if that is backwards."""
-        self._start(offset)
+    def _forget(self, offset: int | None) -> None:
+        self.uncommitted = Uncommitted(offset)
+        self._before_seeks: Uncommitted | None = None
+        """The account without the seeks that are part of the open transaction."""
+        self.unreadable: int | None = None
+        """The offset of the last record that has raised Unreadable."""
         self.floor = NO_OFFSET
         """The last offset that was sent as a commit. Later commits go behind it only after a seek."""
-        self._sought, self._handed = offset, NO_OFFSET
+        self._handed = NO_OFFSET
+        self._origin = offset
+        """Where the position was before its offset became unknown."""
+        self._start(offset)
+
+    def seek(self, offset: int | None) -> None:
+        """Move, and let commits follow even if that is backwards. The records before the offset stay uncommitted."""
+        self._handed, self.floor = self.last_handed, NO_OFFSET
+        if (origin := self.next_offset) is not None:
+            self._origin = origin
+        if offset is not None:
+            self._handed = min(self._handed, offset - 1)
+            self.uncommitted = self.uncommitted.after_seek(self._origin, offset, self._handed)
+        self._start(offset)
+
+    def seek_for_caller(self, offset: int, *, is_in_transaction: bool) -> None:
+        """A seek past an unreadable record skips only that one, even if the position has gone back since it raised."""
+        if is_in_transaction and self._before_seeks is None:
+            self._before_seeks = self.uncommitted
+        unreadable, self.unreadable, origin = self.unreadable, None, self.next_offset
+        if unreadable == offset - 1 and origin is not None and origin < unreadable:
+            self.uncommitted = self.uncommitted.without(range(unreadable, offset))
+            offset = origin
+        self.seek(offset)
+
+    def confirm(self, offset: int) -> None:
+        """The group has stored this offset."""
+        self.committed = offset
+        if self.floor != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
+            offset = min(offset, sought)
+        self.uncommitted = self.uncommitted.after_commit(offset)
+        if self._before_seeks is not None:
+            self._before_seeks = self._before_seeks.after_commit(offset)
+
+    def keep_seeks(self) -> None:
+        """The transaction has committed."""
+        self._before_seeks = None
+
+    def go_back(self) -> bool:
+        """The transaction hasn't committed, so undo its reads and seeks. False if there were none."""
+        if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
+            return False
+        self.uncommitted, self._before_seeks = self._before_seeks or self.uncommitted, None
+        self._handed = self.floor = NO_OFFSET
+        self._start(self.uncommitted.start)
+        return True
 
     def reset(self, start_at: int) -> None:
-        """Forget all offsets, since the partition no longer has them, and look up where to go on."""
+        """The partition doesn't have the offset, so look up where to go on."""
         self.seek(None)
         self.start_at, self.committed, self.until = start_at, None, None
+
+    def begin_topic(self, topic_id: bytes, start_at: int) -> None:
+        """Forget all offsets, since they belong to a topic that is deleted."""
+        self.old_topic_id, self.topic_id = self.topic_id, topic_id
+        self._forget(None)
+        self.reset(start_at)
 
     @property
     def next_offset(self) -> int | None:
@@ -148,19 +209,14 @@ class Position:
 
     @property
     def last_handed(self) -> int:
-        """The highest offset that has been handed out since the last seek."""
+        """The highest offset that has been handed out, and that no seek or abort has taken back."""
         return max(self._handed, self.unpacked[self.at - 1].offset) if self.at else self._handed
-
-    @property
-    def restart(self) -> int | None:
-        """Where an aborted transaction goes back to: the last commit, or a later seek."""
-        return self._sought if self.floor == NO_OFFSET else self.floor
 
     @property
     def has_uncommitted(self) -> bool:
         """Whether records have been handed out that no commit covers."""
-        restart = self.restart
-        return restart is not None and self.last_handed >= restart
+        start = self.uncommitted.start
+        return start is not None and self.last_handed >= start
 
     def take_back(self, count: int) -> None:
         """Put the last records back, so that they are returned again."""
@@ -253,6 +309,13 @@ class Position:
             else:
                 self._batches.append(batch)
                 self.buffered_bytes += len(batch)
+            if self._skips and (after := self._past_skips(self.fetched)) > self.fetched:
+                self._hide(self.fetched, after)
+                self.fetched = after
+                break
+
+    def _past_skips(self, offset: int) -> int:
+        return next((each.stop for each in self._skips if offset in each), offset)
 
     def _hide(self, first: int, after: int) -> None:
         if self._batches and isinstance(last := self._batches[-1], range):
@@ -272,7 +335,9 @@ class Position:
         while self.at >= len(self.unpacked) and self.has_records:
             self._unpack_more()
         if (error := self.error) is not None and not self.has_records:
-            if not isinstance(error, Unreadable):
+            if isinstance(error, Unreadable):
+                self.unreadable = error.offset
+            else:
                 self.error = None
             raise error.with_traceback(None)
 
@@ -280,6 +345,9 @@ class Position:
         """Add the next records to those that are left, or move to the next batch."""
         start = self._after
         assert start is not None
+        if self._skips:
+            self._skips = [each for each in self._skips if each.stop > start]
+            start = self._past_skips(start)
         try:
             if self._chunks is None:
                 batch = self._batches.popleft()
@@ -287,6 +355,9 @@ class Position:
                     self._after = max(start, batch.stop)
                     return
                 self.buffered_bytes -= len(batch)
+                if self._skips and (end := _end_of(batch)) <= start:  # it may have been skipped for being damaged
+                    self._after = max(self._after or 0, end)
+                    return
                 header, body = unpack(batch, MAX_UNPACKED_BYTES)
                 self._header, self._unpacked_bytes = header, self._unpacked_bytes + len(body)
                 self._chunks = decode_records(*self.where, header, body)
@@ -303,6 +374,9 @@ class Position:
         self._after = max(start, records[-1].offset + 1)
         if records[0].offset < start:
             records = [record for record in records if record.offset >= start]
+        for skip in self._skips:
+            if skip.start < self._after:
+                records = [record for record in records if record.offset not in skip]
         if self.at < len(self.unpacked):
             records = self.unpacked[self.at :] + records
         self._handed = self.last_handed
@@ -340,6 +414,10 @@ def whole_batches(data: memoryview, where: TopicPartition, offset: int) -> Itera
             return
         yield data[at:end]
         at = end
+
+
+def _end_of(batch: memoryview) -> int:
+    return int(_PLACE.unpack_from(batch)[0] + _LAST_DELTA.unpack_from(batch, LAST_DELTA_AT)[0] + 1)
 
 
 def _not_a_batch(magic: int) -> str:

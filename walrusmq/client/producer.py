@@ -365,7 +365,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         their last commit, and return those records again. They need a ``group``, and ``enable_auto_commit=False``.
 
         Raises TransactionAborted if it can be tried again, Fenced, or the error of a record that can never be stored.
-        Nothing is committed then. After OutcomeUnknown, or a cancellation as the block ends, it may have committed.
+        Nothing is committed then. After OutcomeUnknown, or a cancellation as the block ends, it may have committed:
+        `commit_transaction` finds out. Without a consumer, no transaction begins after OutcomeUnknown until it has.
         """
         transactions = self._transactional()
         transaction = await transactions.begin(_parts_of(consumers))
@@ -393,11 +394,17 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         await self._transactional().begin(_parts_of(consumers))
 
     async def commit_transaction(self) -> None:
-        """Commit the open transaction. It is over even if this raises, as at the end of `transaction`."""
+        """Commit the open transaction, which then takes no more records. Raises as the end of `transaction` does.
+
+        Until the next one begins, you can call this again to learn the outcome: it returns only after a commit.
+        """
         await self._transactional().commit()
 
     async def abort_transaction(self) -> None:
-        """Abort the open transaction, if there is one. Raises Fenced."""
+        """Abort the open transaction, if there is one. Raises Fenced.
+
+        After OutcomeUnknown without a consumer, it aborts that transaction, and raises if it has or may have committed.
+        """
         await self._transactional().abort()
 
     async def send_offsets_to_transaction(self, offsets: Mapping[TopicPartition, int], group: str) -> None:

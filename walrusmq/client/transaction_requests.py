@@ -43,6 +43,9 @@ NOT_OPEN = ENDED | {ErrorCode.INVALID_PRODUCER_ID_MAPPING}
 """The coordinator has no such transaction that could commit."""
 WITHOUT_EFFECT = NOT_OPEN | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
 """Other errors, such as NOT_COORDINATOR, can come after a commit was written."""
+AT_A_LIMIT = (
+    "the broker has too many transactional ids, or this transaction too many partitions: reuse ids, and see its log"
+)
 
 
 class TransactionRequests:
@@ -55,6 +58,8 @@ class TransactionRequests:
         self.versions = FIRST_PROTOCOL
         self.unanswered_commits = 0
         """How many attempts to commit may have taken effect."""
+        self.is_commit_late = False
+        """Whether an attempt to commit has failed. A reader may then have looked for the records in vain."""
         self._cluster = cluster
 
     @property
@@ -149,16 +154,21 @@ class TransactionRequests:
 
     async def abort(self, timeout_s: float) -> None:
         """Abort, and get a new epoch, so that no late request can reach the next transaction. Raises Fenced."""
+        if not await self.end(timeout_s) or self.names_partitions:
+            await self._initialize(timeout_s)
+
+    async def end(self, timeout_s: float) -> bool:
+        """Ask for an abort. False if the coordinator has no such transaction that it could abort."""
         request = EndTxnRequest(**self._producer(), committed=False)
         try:
             response, _ = await self._ask("aborting with", request, _code, timeout_s)
-            if not self.names_partitions:
-                self._take_identity(response)
-                return
         except BrokerError as error:
             if error.code not in NOT_OPEN:
                 raise
-        await self._initialize(timeout_s)
+            return False
+        if not self.names_partitions:
+            self._take_identity(response)
+        return True
 
     def _producer(self) -> dict[str, Any]:
         producer_id, epoch, _ = self.identity
@@ -182,9 +192,10 @@ class TransactionRequests:
                 response = await answer
                 code = code_of(response)
                 self.unanswered_commits -= is_commit and code in WITHOUT_EFFECT
-                check(code, what)
+                check(code, what, AT_A_LIMIT if code == ErrorCode.POLICY_VIOLATION else None)
                 return response, connection
             except ClientError as error:
+                self.is_commit_late |= is_commit
                 if not error.is_retriable:
                     raise
                 if code != ErrorCode.CONCURRENT_TRANSACTIONS:

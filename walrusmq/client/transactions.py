@@ -1,7 +1,8 @@
 """A producer's transactions, one after the other.
 
 The caller decides whether a transaction commits, and a task carries that out. So a cancelled caller never leaves one
-half done. If the task runs out of time, the next transaction first finishes its work.
+half done. If an abort runs out of time, the next transaction first finishes it. A commit that runs out of time is in
+doubt: its caller repeats or aborts it. Only a transaction with consumers is finished unasked, since they follow it.
 """
 
 from __future__ import annotations
@@ -26,8 +27,9 @@ from walrusmq.client.errors import (
     TransactionTimedOut,
 )
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.transaction_requests import ENDED, NOT_OPEN, TransactionRequests
+from walrusmq.client.transaction_requests import ENDED, NOT_OPEN, OLD_EPOCH, TransactionRequests
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.runtime.clock import perf_counter
 
 MAX_ID_BYTES = 2**15 - 1
 MAX_TIMEOUT_MS = 2**31 - 1
@@ -43,6 +45,8 @@ NO_MEMBER = OUTRUN | {
 }
 MAY_PASS = NOT_OPEN | NO_MEMBER | {ErrorCode.UNKNOWN_PRODUCER_ID, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER}
 """These errors end a transaction, but the next one may succeed."""
+NOT_COMMITTED = frozenset({ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE})
+"""A repeated commit never gets these errors if an earlier one has taken effect."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -63,6 +67,13 @@ class Transaction:
     """The error for all records after that failure."""
     is_committing: bool = False
     outcome: Outcome | None = None
+    is_in_doubt: bool = False
+    """Whether the caller has left its commit without learning the outcome."""
+    is_withdrawn: bool = False
+    """Whether to abort it after all, unless its commit has taken effect."""
+    error: BaseException | None = None
+    """What the caller was told about its abort. Each later commit raises the same."""
+    began_at: float = field(default_factory=perf_counter)
 
 
 class Transactions:
@@ -78,6 +89,8 @@ class Transactions:
         """The one that the broker hasn't ended yet."""
         self.in_use: Transaction | None = None
         """The one that the user has begun, and not yet left."""
+        self._last: Transaction | None = None
+        """The one that has begun last. Its commit can be repeated until the next one begins."""
         self.drain: Callable[[], Awaitable[None]]
         """Waits until no record is pending. The sender sets this and the next two."""
         self.forget_idle: Callable[[], None]
@@ -85,6 +98,8 @@ class Transactions:
         """Called when records can no longer be accepted or sent."""
         self._cluster = cluster
         self._accumulator = accumulator
+        self._identity = self.requests.identity
+        """The one that the accumulator was given last."""
         self._fenced: Fenced | None = None
         self._starting = asyncio.Lock()
         self._ending: asyncio.Task[BaseException | None] | None = None
@@ -96,7 +111,7 @@ class Transactions:
             async with self._starting:  # a second attempt would fence the first
                 if self._accumulator.identity is None:
                     await self.requests.start()
-                    self._accumulator.identity = self.requests.identity
+                    self._accumulator.identity = self._identity = self.requests.identity
         except BaseException:
             await self._cluster.close()
             raise
@@ -104,8 +119,8 @@ class Transactions:
     def open(self) -> Transaction:
         """The transaction that accepts records. Raises if there is none, or if it has failed."""
         transaction = self._users()
-        if transaction.refusal is not None:
-            raise transaction.refusal.with_traceback(None)
+        if transaction.cause is not None and transaction.refusal is not None:
+            raise (transaction.refusal if _may_pass(transaction.cause) else transaction.cause).with_traceback(None)
         return transaction
 
     def _users(self) -> Transaction:
@@ -123,21 +138,47 @@ class Transactions:
         try:
             for each in consumed:
                 await each.enter()
-            if (problem := self._fenced or await self._finish()) is not None:
-                raise problem
+            await self._make_way()
             self.forget_idle()
             if self._accumulator.identity is None:  # sequence numbers can only start again in a new epoch
                 self.current = Transaction((), is_known=True, outcome=Outcome.ABORTED)
-                if (problem := await self._finish()) is not None:
-                    raise problem
+                await self._make_way()
             if self.in_use is not transaction:
                 raise Closed("the producer is closed")
         except BaseException:
             self.leave(transaction)
+            if self._last is not None and not self._last.is_in_doubt:
+                self._last = None
             raise
-        self.current, transaction.is_accepting = transaction, True
-        self.requests.unanswered_commits = 0
+        self.current = self._last = transaction
+        transaction.is_accepting = True
+        self.requests.unanswered_commits, self.requests.is_commit_late = 0, False
         return transaction
+
+    async def _make_way(self) -> None:
+        """Wait until the broker has ended the last transaction, or raise as that one's commit would."""
+        last, problem = self._last, None
+        if self._fenced is None and last is not None and last.is_in_doubt and not last.consumed:
+            if self._ending is not None and not self.requests.is_commit_late:  # its caller was cancelled a moment ago
+                await asyncio.wait([self._ending])
+            is_prompt = last.outcome is Outcome.COMMITTED and not self.requests.is_commit_late
+            if not is_prompt and last.outcome is not Outcome.ABORTED:
+                raise OutcomeUnknown(
+                    "no transaction can begin, since the last one may or may not have committed: "
+                    "call commit_transaction() again to find out, or abort_transaction()"
+                )
+        if self._fenced is None:
+            problem = await self._finish()
+        if self._fenced is not None:
+            raise self._fenced.with_traceback(None)
+        if problem is None:
+            self._last = None
+        elif self.current is not None and self.current.outcome is None:
+            raise self._unknown(problem) from problem
+        elif _may_pass(problem):
+            raise _aborted(problem) from problem
+        else:
+            raise problem
 
     def fail(self, cause: BaseException) -> None:
         """Something has failed, so the transaction can't commit."""
@@ -145,6 +186,7 @@ class Transactions:
         if transaction is not None and transaction.cause is None:
             transaction.cause = cause
             transaction.refusal = cause if isinstance(cause, TransactionAborted) else _aborted(cause)
+            self._accumulator.allow(0)
             self.changed()
 
     async def send_offsets(self, offsets: GroupOffsets) -> None:
@@ -159,7 +201,9 @@ class Transactions:
             raise
 
     async def commit(self) -> None:
-        """Commit the transaction that is in use. Any error but OutcomeUnknown means that it is aborted."""
+        """Commit the transaction that is in use, or the last one again. Any error but OutcomeUnknown means an abort."""
+        if self.in_use is None and self._last is not None:
+            return await self._learn_outcome(self._last)
         transaction = self._users()
         try:
             self._stop_accepting(transaction)
@@ -170,16 +214,24 @@ class Transactions:
                     self.fail(error)
             if transaction.cause is None and self.in_use is transaction:
                 transaction.is_committing = True
-                problem = await self._finish()
-                if transaction.outcome is Outcome.COMMITTED:
-                    return
-                if transaction.outcome is not Outcome.ABORTED:
-                    raise self._unknown(transaction.cause or problem) from transaction.cause or problem
-            else:
-                await self._abort(transaction)
+                return await self._learn_outcome(transaction)
+            await self._abort(transaction)
             raise self._explained(transaction)
         finally:
             self.leave(transaction)
+
+    async def _learn_outcome(self, transaction: Transaction) -> None:
+        """Return if the transaction has committed. The broker is asked for as long as it may know more."""
+        problem = None
+        if transaction.outcome is not Outcome.ABORTED and self.current is transaction:
+            transaction.is_in_doubt = True
+            problem = await self._finish()
+        if transaction.outcome not in (Outcome.COMMITTED, Outcome.ABORTED):
+            self.requests.is_commit_late = True
+            raise self._unknown(transaction.cause or problem) from transaction.cause or problem
+        transaction.is_in_doubt = False
+        if transaction.outcome is Outcome.ABORTED:
+            raise self._explained(transaction).with_traceback(None)
 
     async def _prepare(self, transaction: Transaction) -> None:
         for each in transaction.consumed:
@@ -207,7 +259,9 @@ class Transactions:
 
         If ``because`` is that transaction's own failure, raise what explains it. Without a reason, raise only Fenced.
         """
-        transaction = self.in_use
+        transaction, last = self.in_use, self._last
+        if transaction is None and because is None and last is not None and last.is_in_doubt and not last.consumed:
+            await self._withdraw(last)
         if transaction is None or not transaction.is_accepting:
             return
         try:
@@ -219,6 +273,20 @@ class Transactions:
             raise self._fenced.with_traceback(None)
         if _is_among(because, transaction) and (explained := self._explained(transaction)) is not because:
             raise explained
+
+    async def _withdraw(self, transaction: Transaction) -> None:
+        """Abort a transaction that is in doubt. Raises if that comes too late, or may have."""
+        transaction.is_withdrawn = True
+        try:
+            await self._learn_outcome(transaction)
+        except OutcomeUnknown:
+            transaction.is_in_doubt = self.current is transaction  # else nobody will ever know, so the caller goes on
+            raise
+        except ClientError:
+            if self._fenced is not None:
+                raise
+        else:
+            raise ClientError("the transaction can't be aborted, since it has committed: don't send its records again")
 
     async def _abort(self, transaction: Transaction) -> None:
         """The transaction will never commit, so a broker that doesn't answer is no reason for an error."""
@@ -253,6 +321,8 @@ class Transactions:
             log.warning("the producer is closed in the middle of a transaction, which is aborted")
             self.fail(Closed("the producer is closed"))
             self.leave(transaction)
+        if (doubtful := self.current) is not None and doubtful.outcome is None:
+            doubtful.is_withdrawn = True  # the caller may have seen that it is uncommitted, and will send it again
         try:
             problem = await self._finish(min(CLOSE_TIMEOUT_S, self._cluster.request_timeout_s))
             if problem is not None and self._fenced is None:
@@ -278,15 +348,20 @@ class Transactions:
         return self._ending
 
     async def _end(self, transaction: Transaction) -> BaseException | None:
-        timeout_s, identity = self._accumulator.timeout_s, self.requests.identity
+        timeout_s = self._accumulator.timeout_s
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
+                if transaction.outcome is None and transaction.is_withdrawn and await self.requests.end(timeout_s):
+                    self.fail(TransactionAborted("the transaction was aborted before its commit took effect"))
+                    transaction.outcome = Outcome.ABORTED
                 if transaction.outcome is None:
                     await self._commit(transaction, timeout_s)
                 if transaction.outcome is not Outcome.COMMITTED:
                     await self.drain()  # an older broker would store a late batch after the marker
                     if transaction.is_known:
                         await self.requests.abort(timeout_s)
+                    if _code_of(transaction.cause) in OLD_EPOCH:  # nobody has fenced it, so its timeout took the epoch
+                        transaction.outcome = Outcome.ABORTED
         except Fenced as error:
             self._fenced, self.current = error, None
             return error
@@ -300,8 +375,8 @@ class Transactions:
             return problem
         finally:
             self._accumulator.take_unreported()  # the transaction reports for its records
-        if self.requests.identity is not identity:
-            self._accumulator.identity = self.requests.identity
+        if self.requests.identity is not self._identity:
+            self._accumulator.identity = self._identity = self.requests.identity
         self.current = None
         return None
 
@@ -312,12 +387,11 @@ class Transactions:
                 await self.requests.commit(timeout_s)
             transaction.outcome = Outcome.COMMITTED
         except BrokerError as error:
-            if error.is_retriable:
+            if error.is_retriable or (self.requests.unanswered_commits and error.code not in NOT_OPEN):
                 raise
             self.fail(error)
             # A repeated commit succeeds if the first one did, unless the epoch has changed in between.
-            is_aborted = error.code in (ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE)
-            is_certain = is_aborted or not self.requests.unanswered_commits
+            is_certain = not self.requests.unanswered_commits or error.code in NOT_COMMITTED
             transaction.outcome = Outcome.ABORTED if is_certain else Outcome.UNKNOWN
 
     def _too_late(self) -> Timeout:
@@ -326,29 +400,45 @@ class Transactions:
     def _unknown(self, problem: BaseException | None) -> OutcomeUnknown:
         return OutcomeUnknown(
             f"the transaction may or may not have committed ({self._fenced or problem}). "
-            "All of its records and offsets have the same fate, so don't just send them again"
+            "All of its records and offsets have the same fate, so don't just send them again: "
+            "call commit_transaction() again to find out"
         )
 
     def _explained(self, transaction: Transaction) -> BaseException:
         """Why a transaction was aborted. TransactionAborted means that the next one may succeed."""
-        cause = transaction.cause or Closed("the producer is closed")
-        code = cause.code if isinstance(cause, BrokerError) else None
-        error: BaseException
+        if transaction.error is None:
+            cause = transaction.cause or Closed("the producer is closed")
+            transaction.error = self._error_for(cause, transaction)
+            if transaction.error is not cause:
+                transaction.error.__cause__ = cause
+        return transaction.error
+
+    def _error_for(self, cause: BaseException, transaction: Transaction) -> BaseException:
         if self._fenced is not None:
-            error = Fenced(*self._fenced.args)
-        elif code in ENDED and self.current is not transaction:
-            error = TransactionTimedOut(
-                f"the broker has aborted the transaction, since it took longer than {self.requests.timeout_ms / 1000:g}"
-                " s: do less in each, or raise transaction_timeout_ms"
-            )
-        elif isinstance(cause, TransactionAborted):
-            return cause
-        elif code in MAY_PASS or (isinstance(cause, ClientError) and cause.is_retriable):
-            error = _aborted(cause)
-        else:
-            return cause
-        error.__cause__ = cause
-        return error
+            return Fenced(*self._fenced.args)
+        if _code_of(cause) in ENDED and self.current is not transaction:
+            return _timed_out(perf_counter() - transaction.began_at, self.requests.timeout_ms / 1000)
+        return _aborted(cause) if _may_pass(cause) and not isinstance(cause, TransactionAborted) else cause
+
+
+def _code_of(error: BaseException | None) -> ErrorCode | None:
+    return error.code if isinstance(error, BrokerError) else None
+
+
+def _may_pass(cause: BaseException) -> bool:
+    return _code_of(cause) in MAY_PASS or (isinstance(cause, ClientError) and cause.is_retriable)
+
+
+def _timed_out(age_s: float, timeout_s: float) -> TransactionTimedOut:
+    if age_s < timeout_s:
+        return TransactionTimedOut(
+            f"the broker has aborted the transaction before its transaction_timeout_ms of {timeout_s:g} s: "
+            "see the broker's log. In a test, reset() and time_out_transaction() do that"
+        )
+    return TransactionTimedOut(
+        f"the broker has aborted the transaction, since it took longer than {timeout_s:g} s: "
+        "do less in each, or raise transaction_timeout_ms"
+    )
 
 
 def _aborted(cause: BaseException) -> TransactionAborted:

@@ -1,0 +1,48 @@
+"""The account of one partition's records since the last commit. An aborted transaction goes back by it. No I/O."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+MAX_SKIPS = 1000
+"""How many skipped ranges are kept between two commits. After an abort, the records of older ones come again."""
+
+
+class Uncommitted(NamedTuple):
+    """The records from ``start`` on are uncommitted, except for the ranges that the caller has skipped.
+
+    Only a confirmed commit moves ``start`` past a record that was returned. The ranges ascend, and don't overlap.
+    """
+
+    start: int | None = None
+    skipped: tuple[range, ...] = ()
+
+    def after_commit(self, offset: int) -> Uncommitted:
+        """The group has confirmed this offset."""
+        skipped = [each for each in self.skipped if each.stop > offset]
+        if skipped and skipped[0].start <= offset:
+            offset = skipped.pop(0).stop
+        return Uncommitted(offset, tuple(skipped))
+
+    def after_seek(self, origin: int | None, offset: int, last_returned: int) -> Uncommitted:
+        """Going forward skips the records in between. Going back asks for all records from there on."""
+        if self.start is None or origin is None or offset < self.start:
+            return Uncommitted(offset)
+        if offset < origin:
+            before = (range(each.start, min(each.stop, offset)) for each in self.skipped if each.start < offset)
+            return Uncommitted(self.start, tuple(before))
+        later = tuple(each for each in self.skipped if each.start > offset)
+        if last_returned < self.start:
+            return Uncommitted(offset, later)
+        earlier = tuple(range(each.start, min(each.stop, offset)) for each in self.skipped if each.start < offset)
+        return Uncommitted(self.start, earlier + later).without(range(origin, offset))
+
+    def without(self, skip: range) -> Uncommitted:
+        """The caller doesn't want these records."""
+        if not skip:
+            return self
+        before = [each for each in self.skipped if each.stop < skip.start]
+        after = [each for each in self.skipped if each.start > skip.stop]
+        touched = [skip, *self.skipped[len(before) : len(self.skipped) - len(after)]]
+        joined = range(min(each.start for each in touched), max(each.stop for each in touched))
+        return Uncommitted(self.start, (*before, joined, *after)[-MAX_SKIPS:])
