@@ -7,7 +7,8 @@ RUN python3 -m venv /opt/build && python3 -m venv --without-pip /opt/walrusmq
 # What WalrusMQ needs is a layer of its own, so that a change of the sources doesn't install it again.
 COPY pyproject.toml /source/
 RUN python3 -c "import tomllib; project = tomllib.load(open('/source/pyproject.toml', 'rb'))['project']; \
-        extras = project['optional-dependencies']; print(*project['dependencies'], *extras['codecs'], *extras['store'], sep='\n')" > /tmp/needed \
+        extras = [project['optional-dependencies'][name] for name in ('certificates', 'codecs', 'oauth', 'store')]; \
+        print(*sum(extras, project['dependencies']), sep='\n')" > /tmp/needed \
     && /opt/build/bin/pip install -r /tmp/needed
 COPY . /source
 RUN /opt/build/bin/pip install --no-deps /source
@@ -21,13 +22,8 @@ ENV WALRUS_IN_IMAGE=true
 # A new volume gets the rights of its folder here. Services that were written for Kafka may run as any user.
 RUN install -d -o 10001 -g 10001 /data && install -d -m 1777 -o 10001 -g 10001 \
     /var/lib/kafka /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
-# What their health checks call, at the paths of Apache's, Bitnami's and Confluent's images.
-RUN mkdir -p /opt/kafka/bin /opt/bitnami/kafka /usr/local/bin && ln -s /opt/kafka/bin /opt/bitnami/kafka/bin \
-    && tool=/opt/kafka/bin/stand-in \
-    && printf '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.cli.kafka_tools "$0" "$@"\n' > $tool && chmod 755 $tool \
-    && for name in topics broker-api-versions cluster acls configs console-consumer console-producer consumer-groups metadata-quorum; do \
-        for link in /opt/kafka/bin/kafka-$name.sh /usr/local/bin/kafka-$name.sh /usr/bin/kafka-$name; do ln -s $tool $link; done; \
-    done && { command -v nc || ln -s $tool /usr/bin/nc; }
+# What their start scripts and health checks call, at the paths of Apache's, Bitnami's and Confluent's images.
+RUN python -c "from walrusmq.cli.kafka_start import install; install()"
 USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9094
@@ -41,5 +37,6 @@ answer = ask(__import__('ssl')._create_unverified_context().wrap_socket(dial()))
 head, body = answer.split('\\n\\n', 1); print(body, end=''); sys.exit(head.split()[1] != '200')"]
 # Tells WalrusMQContainer that this image knows the settings for copies.
 LABEL walrusmq.copies=true
+# It also runs a service's `command:` that isn't one of its own, such as a shell.
 ENTRYPOINT ["walrusmq"]
 CMD ["serve"]

@@ -6,7 +6,7 @@ A request arrives in ``server`` and is answered by a file in ``handlers``. Handl
 ``shares`` hands out a partition's records to the members of share groups.
 ``replication`` moves segments' bytes between nodes, and ``data_folder`` locks the node's folder.
 ``object_store`` keeps sealed segments in a bucket, and ``restore`` founds a cluster from one.
-``security`` decides what a client may do, and how fast.
+``security`` decides what a client may do, and how fast. ``formatted_users`` keeps those of Kafka's ``--add-scram``.
 Each package's ``__init__.py`` says what its files do.
 ``setting_names`` keeps an import of the first release working.
 """

@@ -11,6 +11,7 @@ import errno
 import fcntl
 import json
 import os
+import re
 import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -41,6 +42,8 @@ LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
 HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, RESTORING_NAME + UNFINISHED, "lost+found"})
+#: Start scripts for Kafka keep the cluster's id in a file like this, beside the data.
+SCRIPTS_NAME = re.compile(r"(?:kafka[._-]?)?(?:cluster[._-]?)?(?:uu)?id(?:\.txt)?", re.IGNORECASE)
 
 
 class DataFolderError(Exception):
@@ -232,7 +235,8 @@ class DataFolder:
                     f"the data folder {self.path} holds {name}/ but no {IDENTITY_NAME}, which identifies the node: "
                     "put that file back, or give this node another data.dir"
                 )
-        foreign = sorted(name for name in names if name not in HARMLESS_NAMES and not name.startswith("."))
+        others = (name for name in names if name not in HARMLESS_NAMES and not name.startswith("."))
+        foreign = sorted(name for name in others if not SCRIPTS_NAME.fullmatch(name))
         if foreign:
             raise ForeignFolder(
                 f"{self.path} isn't a data folder: it isn't empty (it holds {foreign[0]}), and has no "

@@ -10,7 +10,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.assembly import admittance
+from walrusmq.broker.assembly import admittance, prepared
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.cluster.cluster import Cluster
@@ -257,8 +257,10 @@ class Node:
         feature_levels = FeatureLevels(self.image, self.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
+        await prepared.make_formatted_users(settings, self.proposer)
         await admittance.make_first_user(settings, self.image, self.proposer)
         await admittance.set_listed_users(settings, self.image, self.proposer)
+        await prepared.make_listed_topics(settings, self.image, self.proposer)
         await self.partitions.open(restored, self._folder, self._opened)
         self._has_opened = True
         self.partitions.follow_image()

@@ -7,7 +7,13 @@ from walrusmq.broker.handlers.needs import ALTER, on_cluster
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials, check_hashing, checked_mechanism, setting
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import DuplicateResource, KafkaError, PolicyViolation, ResourceNotFound
+from walrusmq.protocol.errors import (
+    DuplicateResource,
+    KafkaError,
+    PolicyViolation,
+    ResourceNotFound,
+    UnacceptableCredential,
+)
 from walrusmq.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -78,7 +84,9 @@ def _command(change: Change, context: Context) -> SetCredentials | DeleteCredent
             raise ResourceNotFound("Attempt to delete a user credential that does not exist")
         return DeleteCredential(name=change.name, mechanism=mechanism)
     salt, salted_password = bytes(change.salt), bytes(change.salted_password)
-    check_hashing(mechanism, change.iterations, salt, salted_password)
+    check_hashing(mechanism, change.iterations, salt)
+    if not salted_password:  # as in Kafka, any other length is taken
+        raise UnacceptableCredential("the salted password is empty")
     return setting(change.name, [Credential.of_salted(mechanism, change.iterations, salt, salted_password)])
 
 

@@ -50,6 +50,8 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.slicer)
     await context.node.proposer.others_have_applied()
     for result, outcome in zip(deletable, outcomes, strict=True):
+        if isinstance(outcome, UnknownTopicId) and result.name in by_name:  # another request was faster
+            outcome = _unknown(str(result.name))
         if isinstance(outcome, KafkaError):
             result.error_code, result.error_message = outcome.code, str(outcome)
     return DeleteTopicsResponse(responses=results)
@@ -97,12 +99,16 @@ def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) ->
     if count > 1:
         return _failed(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))
     if topic is None:
-        reported = f"This server does not host this topic-partition. The topic '{name}' does not exist."
-        return _failed(name, ZERO_UUID, UnknownTopicOrPartition(reported))
+        return _failed(name, ZERO_UUID, _unknown(name))
     if ids.pop(topic.id, 0):
         reported = "The provided topic name maps to an ID that was already supplied."
         return _failed(name, topic.id, InvalidRequest(reported))
     return DeletableTopicResult(name=name, topic_id=topic.id)
+
+
+def _unknown(name: str) -> KafkaError:
+    reported = f"This server does not host this topic-partition. The topic '{name}' does not exist."
+    return UnknownTopicOrPartition(reported)
 
 
 def _by_id(topic_id: bytes, count: int, image: ClusterImage) -> DeletableTopicResult:

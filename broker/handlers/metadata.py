@@ -25,6 +25,8 @@ from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import (
     DEFAULT_COUNT,
     METADATA_LOG_NAME,
+    OFFSETS_TOPIC,
+    TRANSACTIONS_TOPIC,
     TopicPlanner,
     check_partition_total,
     is_internal,
@@ -326,6 +328,13 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
         if not is_internal(name) and name != METADATA_LOG_NAME
     ]
     commands, failed = await _plan(requested, context)
+    for name in (each for each in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) if each in names):
+        try:
+            if name == TRANSACTIONS_TOPIC:
+                context.check_transactions_level()
+            await (node.groups() if name == OFFSETS_TOPIC else node.transactions()).leader_for(name)
+        except KafkaError:  # the client asks again
+            failed[name] = ErrorCode.LEADER_NOT_AVAILABLE
     outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.slicer)
     await node.proposer.others_have_applied()
     for command, outcome in zip(commands, outcomes, strict=True):

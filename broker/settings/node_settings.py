@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from walrusmq.broker.settings import listeners as listening
@@ -60,6 +60,8 @@ class Settings(DeclaredSettings):
     inherited_configs: tuple[Any, ...] = ()
     #: The users that a set-up for Kafka lists, with their passwords.
     listed_users: dict[str, HiddenText] = dataclasses.field(default_factory=dict)
+    #: The topics that it lists: see `from_kafka.older_images.ListedTopic`.
+    listed_topics: Sequence[tuple[str, int, int, str | None]] = ()
     #: What the node logs about its settings when it starts: levels and lines.
     notes: list[tuple[int, str]] = dataclasses.field(default_factory=list)
     _at_start: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -232,6 +234,7 @@ class Settings(DeclaredSettings):
             if name not in own or (name == "data.dir" and is_wish):
                 self._take_one(name, entry.text, entry.source, entry.where)
         self.listed_users = {name: HiddenText(password) for name, password in translation.users.items()}
+        self.listed_topics = translation.topics
         self.notes += translation.notes + (unread_variables(environ, SETTINGS) if has_unread else [])
 
     def _take(self, items: Iterable[tuple[str, str]], source: Source) -> None:

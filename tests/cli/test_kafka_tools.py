@@ -21,6 +21,8 @@ def test_what_health_checks_and_scripts_call_works(broker: Broker, capsys: pytes
     assert "\tTopic: scripted\tPartition: 1\tLeader: 1\t" in run("kafka-topics --describe --topic scripted")
     assert run("kafka-broker-api-versions.sh") == f"{broker.bootstrap_servers} (id: 1 rack: null)\n"
     assert run("kafka-cluster cluster-id").startswith("Cluster ID: ")
+    assert "LeaderId:               1\n" in run("kafka-metadata-quorum.sh describe --status")
+    assert run("cub kafka-ready 1 60") == run("cub kafka-ready 2 1", 1) == ""
     assert main(["nc", "-vz", "-w", "60", *broker.bootstrap_servers.split(":")]) == 0
     assert main(["nc", "-z", "127.0.0.1", str(free_port())]) == 1
 

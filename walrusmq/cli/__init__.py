@@ -101,6 +101,8 @@ class Commands(Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in COMMANDS:
+            if "WALRUS_IN_IMAGE" in os.environ and not ctx.resilient_parsing:
+                importlib.import_module("walrusmq.cli.kafka_start").run_program(args)
             raise click.UsageError(_no_command(args[0]), ctx)
         if (typed := " ".join(args[:2])) in HABITS:
             raise click.UsageError(_no_command(typed), ctx)

@@ -18,7 +18,8 @@ UNSET = "(unset)"
 def config(settings: Settings, as_json: bool) -> None:
     """Show each setting, its value, and where the value came from.
 
-    These are the settings that `walrusmq serve` would use with the same flags, environment and file.
+    These are the settings that `walrusmq serve` would use with the same flags, environment and file. Those that
+    you have set come first.
     """
     click.echo(_as_json(settings) if as_json else _as_table(settings))
 
@@ -27,6 +28,7 @@ def _as_table(settings: Settings) -> str:
     rows = [(name, settings.text(name) or UNSET, settings.origin(name)) for name in SETTINGS]
     for name in settings.without_effect:
         rows.append((name, settings.text(name) or UNSET, f"{settings.origin(name)}; no effect here"))
+    rows.sort(key=lambda row: not settings.is_given(row[0]))
     name_width, value_width = (max(len(row[column]) for row in rows) for column in (0, 1))
     return "\n".join(f"{name:<{name_width}}  {value:<{value_width}}  {origin}" for name, value, origin in rows)
 

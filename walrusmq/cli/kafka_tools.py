@@ -5,6 +5,7 @@ Run as ``python -m walrusmq.cli.kafka_tools NAME ARGUMENTS``. An option that isn
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import sys
@@ -16,10 +17,13 @@ from click.exceptions import Exit
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, command, report, tell
+from walrusmq.cli.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.cli.topics import config_option, existing
 
 #: How long ``nc -z`` waits without ``-w``.
 CONNECT_TIMEOUT_S = 10.0
+#: How often ``cub kafka-ready`` asks.
+RETRY_S = 0.5
 #: Tools that have no stand-in, and the command that does their job.
 OTHERS = {
     "kafka-acls": "acls",
@@ -27,7 +31,6 @@ OTHERS = {
     "kafka-console-consumer": "consume",
     "kafka-console-producer": "produce",
     "kafka-consumer-groups": "groups",
-    "kafka-metadata-quorum": "nodes",
 }
 
 
@@ -129,6 +132,64 @@ async def cluster_id(bootstrap: str) -> None:
         tell(f"Cluster ID: {(await admin.describe_cluster()).cluster_id}")
 
 
+@command("kafka-metadata-quorum")
+@click.argument("action", type=click.Choice(["describe"]))
+@click.option("--status", is_flag=True, required=True)
+@_server_option
+async def kafka_metadata_quorum(action: str, status: bool, bootstrap: str) -> None:
+    """Print the state of the metadata log. This is WalrusMQ's stand-in for health checks."""
+    from walrusmq.client.admin import Admin
+    from walrusmq.client.errors import check
+    from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
+
+    log = RequestedTopic(topic_name="__cluster_metadata", partitions=[RequestedPartition(partition_index=0)])
+    async with Admin(bootstrap) as admin:
+        cluster, response = await admin.describe_cluster(), await admin.ask(DescribeQuorumRequest(topics=[log]))
+    check(response.error_code, "describing the quorum")
+    quorum = response.topics[0].partitions[0]
+    check(quorum.error_code, "describing the quorum")
+    rows = {
+        "ClusterId": cluster.cluster_id,
+        "LeaderId": quorum.leader_id,
+        "LeaderEpoch": quorum.leader_epoch,
+        "HighWatermark": quorum.high_watermark,
+        "CurrentVoters": [each.replica_id for each in quorum.current_voters],
+        "CurrentObservers": [each.replica_id for each in quorum.observers],
+    }
+    for name, value in rows.items():
+        tell(f"{name + ':':<24}{value}")
+
+
+@click.group("cub", cls=Group)
+def cub() -> None:
+    """WalrusMQ's stand-in for scripts that wait for a cluster."""
+
+
+@cub.command("kafka-ready")
+@click.argument("brokers", type=click.IntRange(1))
+@click.argument("timeout_s", type=click.IntRange(1, 86_400), metavar="SECONDS")
+@_server_option
+async def kafka_ready(brokers: int, timeout_s: int, bootstrap: str) -> None:
+    """Wait until the cluster has that many brokers."""
+    from walrusmq.client.admin import Admin
+    from walrusmq.client.errors import ClientError
+
+    why = "no broker has answered"
+    try:
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    async with Admin(bootstrap) as admin:
+                        if (found := len((await admin.describe_cluster()).nodes)) >= brokers:
+                            return
+                    why = f"it has {found} of {brokers} brokers"
+                except ClientError as error:
+                    why = str(error)
+                await asyncio.sleep(RETRY_S)
+    except TimeoutError:
+        raise Failed(f"the cluster isn't ready after {timeout_s} s: {why}") from None
+
+
 @command("nc")
 @click.option("-z", "only_connects", is_flag=True, help="Only connect.")
 @click.option("-v", is_flag=True, expose_value=False, help="Has no effect.")
@@ -145,24 +206,25 @@ def nc(only_connects: bool, timeout_s: float, host: str, port: int) -> None:
         raise Failed(f"can't connect to {host}:{port}: {error}") from None
 
 
-TOOLS = {str(each.name): each for each in (kafka_topics, kafka_broker_api_versions, kafka_cluster, nc)}
+_CHECKS = (kafka_broker_api_versions, kafka_cluster, kafka_metadata_quorum, cub, nc)
+TOOLS = {str(each.name): each for each in (kafka_server_start, kafka_storage, kafka_topics, *_CHECKS)}
 
 
 def main(words: Sequence[str]) -> int:
     """Run the tool whose name or path comes first. Returns the exit code."""
     name = os.path.basename(words[0]).removesuffix(".sh")
     if name not in TOOLS:
-        tell(f"{name}: this is WalrusMQ, without Kafka's tools: use `walrusmq {OTHERS.get(name, 'help')}`", err=True)
+        advice = f"use `walrusmq {OTHERS[name]}`" if name in OTHERS else "remove that line. See docs/from-kafka.md"
+        tell(f"{name}: this is WalrusMQ, without Kafka's tools: {advice}", err=True)
         return 2
     try:
         with TOOLS[name].make_context(name, list(words[1:])) as context:
-            TOOLS[name].invoke(context)
+            return TOOLS[name].invoke(context) or 0
     except Exit as end:
         return end.exit_code
     except click.ClickException as error:
         report(error)
         return error.exit_code
-    return 0
 
 
 if __name__ == "__main__":

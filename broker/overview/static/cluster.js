@@ -22,6 +22,9 @@ class History {
     return first && last[0] > first[0] ? Math.max(0, last[1] - first[1]) / (last[0] - first[0]) : 0
   }
 
+  /** A rate needs two points. */
+  get hasRate() { return this.points.length > 1 }
+
   /** The values or, of something that only grows, its growth per second, in steps of some seconds. */
   series(grows) {
     const step = RATE_SECONDS, steps = []

@@ -27,7 +27,8 @@ export function drawHealth() {
   showHealth(lines)
   fill($("where"), `node ${cluster.node} of cluster ${cluster.id}`)
   const records = sum([...topics.values()].map(topic => topic.records.rate()))
-  const totals = { "records/s": short(records), received: `${size(cluster.received.rate())}/s`, sent: `${size(cluster.sent.rate())}/s`,
+  const known = text => cluster.received.hasRate ? text : "–"
+  const totals = { "records/s": known(short(records)), received: known(`${size(cluster.received.rate())}/s`), sent: known(`${size(cluster.sent.rate())}/s`),
     stored: size(sum([...topics.values()].map(topic => topic.stored))) }
   const inStore = holdings().get(STORE)
   if (inStore.segments) totals["in the object store"] = size(inStore.bytes)

@@ -69,7 +69,7 @@ class KafkaSetup:
             for number, name, text in entries(read_text(path)):
                 value = unescaped(text if _VERBATIM.search(name) else re.split(r"\s#", text)[0])
                 is_name = self.is_known(dotted(name)) or (value and "." in name)  # or a password on a line of its own
-                self._add(
+                self.add(
                     dotted(name), Entry(value, name if is_name else f"line {number}", f"file {named}", Source.FILE)
                 )
         except (OSError, UnreadableText) as error:
@@ -86,9 +86,10 @@ class KafkaSetup:
             if name.endswith(".file") and name.removesuffix(".file") in FROM_FILES and unquoted(entry.text):
                 name = name_of(variable.removesuffix("_FILE"))
                 entry = entry._replace(text=secret_in(unquoted(entry.text), entry))
-            self._add(name, entry)
+            self.add(name, entry)
 
-    def _add(self, name: str, entry: Entry) -> None:
+    def add(self, name: str, entry: Entry) -> None:
+        """Add an entry, which wins over an earlier one. Raises SettingError."""
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
         # Compose makes a variable empty if it has no value for it. That mustn't turn off what is set elsewhere.
         if name in self.entries and not (is_empty and entry.source is Source.KAFKAS_VARIABLE):

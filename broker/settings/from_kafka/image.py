@@ -10,6 +10,7 @@ from pathlib import Path
 from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
 from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup
 from walrusmq.broker.settings.from_kafka.ports import ports_in
+from walrusmq.broker.settings.from_kafka.start_line import is_untouched
 from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK
@@ -30,6 +31,9 @@ KAFKAS_FILES = (
     "/opt/kafka/config/server.properties",
     "/etc/kafka/docker/server.properties",
     "/etc/kafka/server.properties",
+    "/opt/kafka/config/kraft/server.properties",
+    "/etc/kafka/kraft/server.properties",
+    "/etc/kafka/kafka.properties",
 )
 #: Bitnami's image runs the scripts in this folder.
 SCRIPTS_FOLDER = "/docker-entrypoint-initdb.d"
@@ -38,9 +42,10 @@ MOUNTS = "/proc/self/mountinfo"
 DEFAULT = Entry("", "", "the image", Source.ENVIRONMENT)
 
 
-def mounted_file() -> str | None:
+def mounted_file(besides: str | None = None) -> str | None:
     """The ``server.properties`` that one of Kafka's images would read."""
-    return next(filter(os.path.exists, KAFKAS_FILES), None)
+    found = (each for each in KAFKAS_FILES if each != besides and os.path.exists(each))
+    return next((each for each in found if not is_untouched(each)), None)
 
 
 def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool) -> dict[str, str]:
@@ -56,7 +61,7 @@ def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool
     if main_port and "advertised.listeners" not in setup.entries and not (is_cluster and ports):
         defaults["advertised.listener"] = f"localhost:{main_port}"
     if os.path.isdir(SCRIPTS_FOLDER):
-        setup.warnings.append(f"the scripts in {SCRIPTS_FOLDER} aren't run")
+        setup.warnings.append(f"the scripts in {SCRIPTS_FOLDER} run only if `command:` is /entrypoint.sh /run.sh")
     return {name: text for name, text in defaults.items() if name not in setup.entries}
 
 

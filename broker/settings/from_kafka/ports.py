@@ -45,6 +45,14 @@ def protocols_in(setup: KafkaSetup) -> dict[str, str]:
     return dict(re.findall(r"(?<![\w-])([\w-]++)\s*+:\s*+(\w++)", setup.in_force(PROTOCOL_MAP).upper()))
 
 
+def imply_controller_listener(setup: KafkaSetup) -> None:
+    """Some images name it in their own file, so their services have a listener CONTROLLER and no word about it."""
+    quorum = f"{setup.text('controller.quorum.voters')},{setup.text('controller.quorum.bootstrap.servers')}"
+    for port in ports_in(setup) if "listeners" in setup.entries else ():
+        if port.name == "CONTROLLER" and re.search(rf":{port.address.port}(?![0-9])", quorum):
+            setup.imply("controller.listener.names", port.name, setup.entries["listeners"])
+
+
 def imply_listeners(setup: KafkaSetup) -> None:
     """The images of Apache and Confluent listen on all interfaces, at each port that they advertise."""
     advertised = setup.entries.get("advertised.listeners")

@@ -7,9 +7,10 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka import image
+from walrusmq.broker.settings.from_kafka import image, start_line
 from walrusmq.broker.settings.from_kafka.given import MAX_NAMED, Entry, Fate, KafkaSetup, kafkas_variables
-from walrusmq.broker.settings.from_kafka.ports import imply_listeners, name_advertised_hosts
+from walrusmq.broker.settings.from_kafka.older_images import ListedTopic, imply_advertised_listener, listed_topics
+from walrusmq.broker.settings.from_kafka.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
 from walrusmq.broker.settings.from_kafka.protection import (
     is_protected,
     refuse_protection_without_listeners,
@@ -33,15 +34,16 @@ SYNONYMS = (
 _FOREIGN = re.compile(
     r"(?:zookeeper|confluent|jmx|log4j|tools|kraft|tls|controller|inter\.broker|client|certificate|ssl\.key)\..*"
     r"|ssl\.(?:key|trust)store\..*|(?:.*\.)?opts|enable\.kraft|version|log\.message\.format\.version|initial\.controllers"
-    r"|broker\.id\.generation\.enable|reserved\.broker\.max\.id|metadata\.log\.dir"
+    r"|broker\.id\.generation\.enable|reserved\.broker\.max\.id|metadata\.log\.dir|conf\.(?:file|dir)|extra\.flags"
 )
 
 
 class Translation(NamedTuple):
-    """The settings by name, the users with their passwords, and the lines to log with their levels."""
+    """The settings by name, the users with their passwords, topics to create, and lines to log with their levels."""
 
     settings: dict[str, Entry]
     users: dict[str, str]
+    topics: list[ListedTopic]
     notes: list[tuple[int, str]]
 
 
@@ -59,7 +61,10 @@ def translate(
     ``wished_folder`` is our own ``data.dir``, if the image may overrule it as it does ``log.dirs``.
     """
     setup = _read(file, environ, own, known, is_in_image=is_in_image)
+    topics = listed_topics(setup)
+    imply_advertised_listener(setup)
     imply_listeners(setup)
+    imply_controller_listener(setup)
     refuse_protection_without_listeners(setup)
     protected = is_protected(setup)
     is_cluster = translate_quorum(setup, is_protected=protected)
@@ -75,7 +80,7 @@ def translate(
     settings = _settle(setup, known)
     settings |= {name: image.DEFAULT._replace(text=text) for name, text in defaults.items()}
     notes = [(logging.WARNING if setup.has_unknown else logging.INFO, line) for line in [setup.report()] if line]
-    return Translation(settings, users, notes + [(logging.WARNING, each) for each in setup.warnings])
+    return Translation(settings, users, topics, notes + [(logging.WARNING, each) for each in setup.warnings])
 
 
 def unread_variables(environ: Mapping[str, str], known: Mapping[str, Setting]) -> list[tuple[int, str]]:
@@ -100,12 +105,18 @@ def _read(
 ) -> KafkaSetup:
     setup = KafkaSetup(own, lambda name: name in known or name in KAFKAS_NAMES or name in SETTINGS_WITHOUT_EFFECT)
     is_kafkas = _is_kafkas(known)
-    if path := file or (image.mounted_file() if is_in_image and environ is not None else None):
-        setup.read_file(path)
-    if setup.entries and all(_fate(name, known) is Fate.UNKNOWN for name in setup.entries):
-        first = next(iter(setup.entries.values()))
-        raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
-    setup.read_variables(environ or {})
+    start = start_line.StartLine.of(environ or {})
+    path = file or (image.mounted_file(start.file if start else None) if is_in_image and environ is not None else None)
+    variables = {name: text for name, text in (environ or {}).items() if name != start_line.VARIABLE}
+    if start:
+        start_line.read_start(setup, start, variables, path)
+    else:
+        if path:
+            start_line.read_file(setup, path)
+        if setup.entries and all(_fate(name, known) is Fate.UNKNOWN for name in setup.entries):
+            first = next(iter(setup.entries.values()))
+            raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
+        setup.read_variables(variables)
     for name, entry in list(setup.entries.items()):
         if entry.source is Source.KAFKAS_VARIABLE and name in known and not is_kafkas(name):
             setup.settle(setup.entries.pop(name), Fate.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either

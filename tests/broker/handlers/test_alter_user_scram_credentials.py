@@ -42,7 +42,7 @@ async def described(wire, *names):
 async def test_each_user_gets_its_own_outcome(tmp_path):
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         wrong = {"few": {"iterations": 4095}, "many": {"iterations": 16_385}, "saltless": {"salt": b""}}
-        wrong |= {"short": {"mechanism": 2}, "": {}, "x" * 1001: {}}
+        wrong |= {"empty": {"salted_password": b""}, "": {}, "x" * 1001: {}}
         upsertions = [*(upsertion(name, **given) for name, given in wrong.items()), upsertion("md5", mechanism=0)]
         upsertions += [upsertion("ada"), upsertion("twice"), upsertion("twice")]
         assert await altered(wire, upsertions, [("nobody", 1)]) == {

@@ -95,7 +95,7 @@ def test_one_failing_topic_does_not_affect_the_others() -> None:
     node = with_topics("a", "b")
     node.refusals = [UnknownTopicId("somebody was faster")]
     assert delete(node, by_name("a"), by_name("none"), by_name("b")) == [
-        ("a", topic_id("a"), ErrorCode.UNKNOWN_TOPIC_ID),
+        ("a", topic_id("a"), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("none", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("b", topic_id("b"), 0),
     ]

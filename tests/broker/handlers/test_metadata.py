@@ -217,8 +217,8 @@ def test_a_topic_with_a_colliding_name_is_not_created() -> None:
     assert not node.proposed
 
 
-@pytest.mark.parametrize("name", ["__consumer_offsets", "__transaction_state", "__cluster_metadata"])
-def test_internal_topics_are_not_auto_created(name: str) -> None:
+@pytest.mark.parametrize("name", ["__share_group_state", "__cluster_metadata"])
+def test_internal_topics_that_no_coordinator_uses_are_not_auto_created(name: str) -> None:
     node = FakeNode()
     response = ask(by_name(name), node)
     assert codes(response) == {name: 3}

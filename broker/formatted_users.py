@@ -1,0 +1,47 @@
+"""The users of ``kafka-storage format --add-scram``. They wait in the data folder for the node's first start."""
+
+from __future__ import annotations
+
+import json
+import os
+
+from walrusmq.protocol.scram import Credential, ScramMechanism
+from walrusmq.runtime.saved_text import read_text
+
+#: With the dot, the folder still counts as new.
+NAME = ".formatted-users"
+
+Users = dict[str, list[Credential]]
+
+
+def write(folder: str, users: Users) -> None:
+    """Store the salted credentials, for their owner's eyes only. Raises OSError."""
+    rows = [
+        [name, each.mechanism, each.iterations, each.salt.hex(), each.stored_key.hex(), each.server_key.hex()]
+        for name, credentials in users.items()
+        for each in credentials
+    ]
+    os.makedirs(folder, exist_ok=True)
+    path = os.path.join(folder, NAME)
+    with open(f"{path}.new", "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        json.dump(rows, file)
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(file.name, path)
+
+
+def find(folder: str) -> str | None:
+    """The path of the file, if the folder has one."""
+    return path if os.path.exists(path := os.path.join(folder, NAME)) else None
+
+
+def read(path: str) -> Users:
+    """Raises OSError, ValueError."""
+    users: Users = {}
+    try:
+        for name, mechanism, iterations, *keys in json.loads(read_text(path)):
+            credential = Credential(ScramMechanism(mechanism), int(iterations), *map(bytes.fromhex, keys))
+            users.setdefault(str(name), []).append(credential)
+    except (TypeError, RecursionError, OverflowError) as error:
+        raise ValueError("it isn't a list of credentials") from error
+    return users

@@ -1,0 +1,94 @@
+"""What a start script has passed to ``kafka-server-start``: a file, and ``--override``. Both win over the variables."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted
+from walrusmq.broker.settings.sources import SettingError, Source
+
+#: The image's stand-ins put the arguments into this variable, quoted as for a shell.
+VARIABLE = "KAFKA_SERVER_START"
+#: A first word that says that the image's own script starts the server. That one reads the variables in any case.
+WITH_VARIABLES = "--with-variables"
+#: The image has a link to a file with only this line wherever Kafka's images have a sample, or generate a file.
+SAMPLE_NAME = "walrus.sample"
+SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
+USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/from-kafka.md"
+
+
+class StartLine(NamedTuple):
+    """The arguments. ``overrides`` are names and values."""
+
+    file: str
+    overrides: list[tuple[str, str]]
+    reads_variables: bool
+
+    @classmethod
+    def of(cls, environ: Mapping[str, str]) -> StartLine | None:
+        """None unless a script has started the node. Raises SettingError, without a word that may be a password."""
+        if VARIABLE not in environ:
+            return None
+        try:
+            words = shlex.split(environ[VARIABLE])
+        except ValueError as error:
+            raise SettingError(f"{VARIABLE} can't be read: {error}") from None
+        reads_variables = words[:1] == [WITH_VARIABLES]
+        file, *rest = words[reads_variables:] or ["-"]
+        pairs = [part for word in rest for part in (word.split("=", 1) if word.startswith("--override=") else [word])]
+        flags, values = pairs[::2], pairs[1::2]
+        is_paired = len(flags) == len(values) and set(flags) <= {"--override"}
+        if file.startswith("-") or not is_paired or not all("=" in each[1:] for each in values):
+            raise SettingError(
+                "kafka-server-start takes a file, and --override NAME=VALUE: remove all else from that line of the "
+                "service's `command:`"
+            )
+        return cls(file, [(name, text) for name, _, text in (each.partition("=") for each in values)], reads_variables)
+
+
+def read_file(setup: KafkaSetup, path: str) -> bool:
+    """Add a file's entries. Returns whether it is one of the image's samples. Raises SettingError.
+
+    ``>>`` writes through the link, but ``sed -i`` replaces it. Such an edit looks for lines of Kafka's own file, so it
+    has missed, and it may have been meant to close a port.
+    """
+    setup.read_file(path)
+    is_sample = setup.entries.pop(SAMPLE_NAME, None) is not None
+    if is_sample and not os.path.islink(path):
+        raise SettingError(
+            f"{path} was made by editing or copying a file of Kafka's image, whose lines this image doesn't have: "
+            f"remove the line that does this from the service's `command:` or script, and {USE_VARIABLES}"
+        )
+    return is_sample
+
+
+def is_untouched(path: str) -> bool:
+    """Whether the file is one of the image's samples, and nothing has been added."""
+    try:
+        with open(path, "rb") as file:
+            return os.path.islink(path) and file.read(len(SAMPLE) + 1) == SAMPLE.encode()
+    except OSError:  # whoever reads it says why
+        return False
+
+
+def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], mounted: str | None) -> None:
+    """Read what Kafka would have read, the weakest first. Raises SettingError."""
+    if not os.path.exists(start.file) and not start.reads_variables:
+        raise SettingError(
+            f"kafka-server-start names {start.file}, which isn't there: mount it, or remove that line of the "
+            f"service's `command:` and {USE_VARIABLES}"
+        )
+    has_file = os.path.exists(start.file)
+    if start.reads_variables or read_file(KafkaSetup(setup.own, setup.is_known), start.file):
+        if mounted is not None:
+            read_file(setup, mounted)
+        setup.read_variables(environ)
+    else:  # Kafka itself reads no variable, and one that it ignores mustn't open a port here
+        setup.read_variables({name: text for name, text in environ.items() if name == "KAFKA_OPTS"})
+    if has_file:
+        read_file(setup, start.file)
+    for name, text in start.overrides:
+        setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))

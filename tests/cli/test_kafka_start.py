@@ -1,0 +1,152 @@
+"""What a service's start script sets up for Kafka either counts, or stops the start."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from walrusmq import Admin
+from walrusmq.broker import formatted_users
+from walrusmq.broker.node import Node
+from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.broker.settings.from_kafka import image, start_line
+from walrusmq.cli import kafka_tools, main
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from walrusmq.protocol.scram import ScramMechanism
+
+AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+ON_LOOPBACK = {f"WALRUS_{name}": "127.0.0.1:0" for name in ("LISTEN", "INTERNAL_LISTEN", "HTTP_LISTEN")}
+
+
+@pytest.fixture
+def sample(tmp_path: Path) -> Path:
+    (tmp_path / "target").write_text(start_line.SAMPLE)
+    (tmp_path / "server.properties").symlink_to(tmp_path / "target")
+    return tmp_path / "server.properties"
+
+
+def started(line: str, **variables: str) -> Settings:
+    return Settings.load({}, {"WALRUS_KAFKA_VARIABLES": "true", start_line.VARIABLE: line, **variables})
+
+
+def test_overrides_win_over_the_file_and_variables_do_not_count_beside_it(tmp_path: Path) -> None:
+    (file := tmp_path / "kafka.conf").write_text(f"{AUTHORIZER}\nnum.partitions=2\nlisteners=PLAINTEXT://:1")
+    settings = started(
+        f"{file} --override listeners=SASL_PLAINTEXT://:2 --override=log.retention.ms=5",
+        KAFKA_NUM_PARTITIONS="3",
+        KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND="true",
+    )
+    assert (settings.num_partitions, settings.log_retention_ms, settings.has_logins) == (2, 5, True)
+    assert (settings.text("authorizer"), settings.text("allow.everyone.if.no.acl.found")) == ("standard", "false")
+
+
+def test_lines_that_are_added_to_a_sample_win_over_the_variables(sample: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image, "KAFKAS_FILES", (str(sample),))
+    assert image.mounted_file() is None
+    with sample.open("a") as file:
+        file.write("listeners=SASL_PLAINTEXT://:2\n")
+    settings = started(str(sample), KAFKA_LISTENERS="PLAINTEXT://:1", KAFKA_NUM_PARTITIONS="3")
+    assert (settings.has_logins, settings.num_partitions, image.mounted_file()) == (True, 3, str(sample))
+
+
+def test_an_edit_that_looks_for_kafkas_lines_stops_the_start(sample: Path) -> None:
+    subprocess.run(["sed", "-i.old", "s|^listeners=.*|listeners=SASL_SSL://:9092|", sample], check=True)
+    with pytest.raises(SettingError, match="remove the line that does this"):
+        started(f"{start_line.WITH_VARIABLES} {sample}")
+
+
+@pytest.mark.parametrize("line", ["", "'", "/missing", "/ --override", "/ --override secret", "/ a=secret", "/"])
+def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
+    with pytest.raises(SettingError) as refusal:
+        started(line)
+    assert "secret" not in str(refusal.value)
+
+
+def test_a_script_that_would_add_acls_is_refused_with_its_line(tmp_path: Path) -> None:
+    (tmp_path / "rules.sh").write_text("# kafka-acls\nsleep 5\nkafka-acls.sh --add --deny-principal User:eve\n")
+    start = f"{sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing; : {tmp_path}/rules.sh"
+    done = subprocess.run(["sh", "-c", start], capture_output=True, text=True, check=False)
+    assert f"line 3 of {tmp_path}/rules.sh calls kafka-acls" in done.stderr
+
+
+def test_a_program_that_the_image_lacks_is_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("WALRUS_IN_IMAGE", "true")
+    assert main(["start-kafka.sh"]) == main(["srve"]) == 2
+    first, second = capsys.readouterr().err.splitlines()
+    assert ("remove the service's `command:`" in first, "did you mean serve" in second) == (True, True)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["secret", "SCRAM-SHA-1=[name=a,password=secret]", "SCRAM-SHA-256=[name=a,password=secret,b]",
+     "SCRAM-SHA-256=[password=secret]", "SCRAM-SHA-256=[name=a,saltedpassword=secret]",
+     "SCRAM-SHA-256=[name=a,password=secret,iterations=1]"],
+)  # fmt: skip
+def test_a_user_that_can_not_be_read_is_refused(text: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert kafka_tools.main(["kafka-storage", "format", "-c", "/missing", "--add-scram", text]) == 2
+    assert "secret" not in capsys.readouterr().err
+
+
+async def test_the_first_start_has_the_formatted_users_and_listed_topics_and_no_later_one_revives_a_user(
+    sample: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (data := tmp_path / "data").mkdir()
+    (data / "clusterID").write_text("kept here by a script")
+    variables = {"WALRUS_KAFKA_VARIABLES": "true", "KAFKA_LOG_DIRS": str(data), **ON_LOOPBACK}
+    variables["KAFKA_CREATE_TOPICS"] = "orders:3:2, users:1:1:compact"
+    for name, text in variables.items():
+        monkeypatch.setenv(name, text)
+    words = ["kafka-storage", "format", "--standalone", "-t", "-id", "-c", str(sample)]
+    words += ["-S", 'SCRAM-SHA-512=[name="ann",password="a=b"]', "-S", "SCRAM-SHA-256=[name=bob,password=c]"]
+    for expected in (["ann", "bob"], ["ann"]):
+        assert kafka_tools.main(words) == 0
+        node = Node(Settings.load({}, variables))
+        await node.start()
+        try:
+            assert sorted(node.image.users.by_name) == expected
+            assert node.image.users.credential("ann", ScramMechanism.SHA_512).has_password("a=b")
+            assert formatted_users.NAME not in os.listdir(data)
+            async with Admin("{}:{}".format(*node.listen_address)) as admin:
+                assert [len(each.partitions) for each in await admin.describe_topics("orders", "users")] == [3, 1]
+                assert (await admin.describe_configs("users"))["cleanup.policy"].value == "compact"
+                if "bob" in expected:
+                    await admin.delete_user("bob")
+        finally:
+            await node.stop()
+
+
+def test_variables_of_other_images_are_understood() -> None:
+    def load(**variables: str) -> Settings:
+        return Settings.load({}, {"WALRUS_KAFKA_VARIABLES": "true", **variables})
+
+    assert str(load(KAFKA_ADVERTISED_HOST_NAME="kafka").advertised_listener) == "kafka:9092"
+    listeners = "PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:2"
+    settings = load(KAFKA_LISTENERS=listeners, KAFKA_CONTROLLER_QUORUM_VOTERS="1@127.0.0.1:2")
+    assert [each.name for each in settings.client_listeners] == ["PLAINTEXT"]
+    with pytest.raises(SettingError, match="KAFKA_CREATE_TOPICS must list"):
+        load(KAFKA_CREATE_TOPICS="a:many")
+
+
+async def test_monitors_get_the_offsets_topic_and_rival_clean_ups_get_unknown_topic(tmp_path: Path) -> None:
+    node = Node(Settings.load({"data.dir": tmp_path, "offsets.topic.num.partitions": 2}, ON_LOOPBACK))
+    await node.start()
+    try:
+        servers = "{}:{}".format(*node.listen_address)
+        async with Admin(servers) as one, Admin(servers) as other:
+            asked = [MetadataRequestTopic(name="__consumer_offsets")]
+            (topic,) = (await one.ask(MetadataRequest(topics=asked, allow_auto_topic_creation=True))).topics
+            assert len(topic.partitions) == 2
+            await other.create_topic("t")
+            request = DeleteTopicsRequest(topic_names=["t"], timeout_ms=30_000)
+            answers = await asyncio.gather(*(each.ask(request, version=4) for each in (one, other)))
+            assert sorted(each.responses[0].error_code for each in answers) == [0, 3]
+    finally:
+        await node.stop()

@@ -1,0 +1,238 @@
+"""Lets a service keep a ``command:`` or ``entrypoint:`` that starts Kafka. Only our image uses this.
+
+A real shell runs the command. It finds stand-ins for the scripts of Apache's, Confluent's and Bitnami's images, which
+end in `kafka_server_start`. Whatever the command has set up for Kafka either counts, or stops the start.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import os
+import re
+import secrets
+import shlex
+import shutil
+import uuid
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli.commands import Failed, Group, command, tell
+
+if TYPE_CHECKING:
+    from walrusmq.protocol.scram import Credential
+
+STAND_IN = "/opt/kafka/bin/stand-in"
+#: Scripts are searched for `_SETS_RULES` up to these limits.
+MAX_SCRIPTS = 100
+MAX_SCRIPT_BYTES = 1 << 20
+_SETS_RULES = re.compile(r"^(?!\s*#).*\bkafka-acls\b", re.MULTILINE)
+_SCRAM = re.compile(r"(SCRAM-SHA-[0-9]{3})=\[(.*)\]", re.DOTALL)
+
+TOOLS = (
+    *("acls", "broker-api-versions", "cluster", "configs", "console-consumer", "console-producer", "consumer-groups"),
+    *("metadata-quorum", "run-class", "server-start", "storage", "topics"),
+)
+CONFLUENT, APACHE, BITNAMI = "/etc/confluent/docker", "/etc/kafka/docker", "/opt/bitnami/scripts/kafka"
+#: The file with which each image starts the server.
+CONFLUENTS_FILE = "/etc/kafka/kafka.properties"
+APACHES_FILE = "/opt/kafka/config/server.properties"
+BITNAMIS_FILE = "/opt/bitnami/kafka/config/server.properties"
+SAMPLES = (
+    *(CONFLUENTS_FILE, "/etc/kafka/server.properties", "/etc/kafka/kraft/server.properties"),
+    *(APACHES_FILE, "/opt/kafka/config/kraft/server.properties", f"{APACHE}/server.properties", BITNAMIS_FILE),
+)
+BITNAMIS_VARIABLES = {"KAFKA_CONF_FILE": BITNAMIS_FILE, "KAFKA_CONF_DIR": os.path.dirname(BITNAMIS_FILE)}
+#: Where scripts write JAAS files and certificates.
+OTHER_FOLDERS = ("/etc/kafka/secrets", "/opt/bitnami/kafka/config/certs")
+_START = "exec /opt/kafka/bin/kafka-server-start.sh --with-variables"
+_NOTHING = ": WalrusMQ needs nothing here"
+#: ``configure`` is sourced, so that variables which a command inserts there count.
+SCRIPTS = {
+    f"{CONFLUENT}/run": f"set -e\n. {CONFLUENT}/configure\n{CONFLUENT}/ensure\nexec {CONFLUENT}/launch",
+    f"{CONFLUENT}/launch": f". {CONFLUENT}/bash-config\n{_START} {CONFLUENTS_FILE}",
+    f"{CONFLUENT}/configure": f". {CONFLUENT}/bash-config",
+    f"{CONFLUENT}/ensure": f"set -e\n. {CONFLUENT}/bash-config",
+    f"{CONFLUENT}/bash-config": _NOTHING,
+    f"{APACHE}/run": f"set -e\n. {APACHE}/configureDefaults\n. {APACHE}/configure\n. {APACHE}/launch",
+    f"{APACHE}/launch": f". {APACHE}/bash-config\n{_START} {APACHES_FILE}",
+    f"{APACHE}/configure": _NOTHING,
+    f"{APACHE}/configureDefaults": _NOTHING,
+    f"{APACHE}/bash-config": _NOTHING,
+    "/__cacert_entrypoint.sh": 'exec "$@"',
+    f"{BITNAMI}-env.sh": "\n".join(f"export {name}={text}" for name, text in BITNAMIS_VARIABLES.items()),
+    f"{BITNAMI}/entrypoint.sh": f'set -e\n. {BITNAMI}-env.sh\n[[ $* != *run.sh* ]] || {BITNAMI}/setup.sh\nexec "$@"',
+    f"{BITNAMI}/setup.sh": f"set -e\n. {BITNAMI}-env.sh\nfor script in /docker-entrypoint-initdb.d/*.sh; do\n"
+    '  if [[ -x $script ]]; then "$script"; elif [[ -e $script ]]; then . "$script"; fi\ndone',
+    f"{BITNAMI}/run.sh": f'{_START} {BITNAMIS_FILE} ${{KAFKA_EXTRA_FLAGS:-}} "$@"',
+    "/entrypoint.sh": f'exec {BITNAMI}/entrypoint.sh "$@"',
+    "/run.sh": f'exec {BITNAMI}/run.sh "$@"',
+}
+
+
+def install() -> None:
+    """Put the stand-ins into the image. Services run as any user, and edit Kafka's scripts and samples."""
+    from walrusmq.broker.settings.from_kafka.start_line import SAMPLE
+
+    def put(path: str, text: str, mode: int) -> None:
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        Path(path).write_text(text)
+        os.chmod(path, mode)
+
+    put(STAND_IN, '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.cli.kafka_tools "$0" "$@"\n', 0o755)
+    links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in ("/opt/kafka/bin", "/usr/local/bin")]
+    links += [f"/usr/bin/kafka-{name}" for name in TOOLS]
+    links += [f"/usr/bin/{name}" for name in ("cub", "dub", "nc") if shutil.which(name) is None]
+    for folder in ("/usr/local/bin", *OTHER_FOLDERS, *map(os.path.dirname, SAMPLES)):
+        os.makedirs(folder, exist_ok=True)
+    for link in links:
+        os.symlink(STAND_IN, link)
+    os.symlink("/opt/kafka/bin", "/opt/bitnami/kafka/bin")
+    for path, text in SCRIPTS.items():
+        put(path, f"#!/bin/bash\n{text}\n", 0o777)
+    for number, path in enumerate(SAMPLES):
+        put(f"/opt/kafka/samples/{number}", SAMPLE, 0o666)
+        os.symlink(f"/opt/kafka/samples/{number}", path)
+    for folder in {*OTHER_FOLDERS, *map(os.path.dirname, (*SAMPLES, *SCRIPTS))} - {"/"}:
+        os.chmod(folder, 0o777)
+
+
+def run_program(words: Sequence[str]) -> None:
+    """Replace this process with the service's command. Returns if the first word may be a misspelt one of ours."""
+    program = shutil.which(words[0]) if os.path.exists(STAND_IN) else None
+    if program is not None:
+        import signal
+
+        for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
+            signal.signal(ignored_by_python, signal.SIG_DFL)
+        # through a shell, which also runs a script without #!
+        os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], BITNAMIS_VARIABLES | dict(os.environ))
+    if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
+        raise click.UsageError(
+            f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "
+            "variables. See docs/from-kafka.md"
+        )
+
+
+@command("kafka-server-start", context_settings={"ignore_unknown_options": True})
+@click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[-daemon] FILE [--override NAME=VALUE]...")
+def kafka_server_start(words: tuple[str, ...]) -> int:
+    """Run a broker. This is WalrusMQ."""
+    from walrusmq.broker.settings.from_kafka import start_line
+    from walrusmq.broker.settings.sources import IMAGE_VARIABLE, SWITCH_VARIABLE, SettingError, is_switched_on
+    from walrusmq.cli import main
+
+    for where, text in _callers(os.getppid()):
+        if found := _SETS_RULES.search(text):
+            raise Failed(
+                f"line {text.count(chr(10), 0, found.end()) + 1} of {where} calls kafka-acls, which this image lacks, "
+                "so its rules would be missing: replace that line with `walrusmq acls`. See docs/acls.md"
+            )
+    try:
+        if not is_switched_on(os.environ, SWITCH_VARIABLE, default=True):
+            raise Failed(f"{SWITCH_VARIABLE} turns Kafka's settings off: remove it, or the service's `command:`")
+    except SettingError as error:
+        raise Failed(str(error)) from None
+    is_daemon = words[:1] == ("-daemon",)
+    os.environ.update({IMAGE_VARIABLE: "true", start_line.VARIABLE: shlex.join(words[is_daemon:])})
+    return 0 if is_daemon and os.fork() else main(["serve"])
+
+
+def _callers(pid: int) -> Iterator[tuple[str, str]]:
+    """The command lines of a process and its ancestors, and the scripts that these name, each with its place."""
+    texts: list[tuple[str, str]] = []
+    while pid:
+        try:
+            line = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
+            pid = int(Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()[1])
+        except OSError:  # it has ended
+            break
+        texts.append(("the service's `command:`", line.replace("\0", " ")))
+    seen = set[str]()
+    for where, text in texts:  # it grows
+        yield where, text
+        for path in set(re.findall(r"[\w.-]*+/[\w./-]++|[\w.-]+\.sh\b", text)) - seen:
+            if len(seen) < MAX_SCRIPTS and os.path.isfile(path) and os.access(path, os.R_OK):
+                seen.add(path)
+                with open(path, errors="replace") as file:
+                    script = file.read(MAX_SCRIPT_BYTES)
+                if script.startswith("#!") or path.endswith(".sh"):
+                    texts.append((path, script))
+
+
+@click.group("kafka-storage", cls=Group)
+def kafka_storage() -> None:
+    """WalrusMQ's stand-in for start scripts. A node formats its folder by itself."""
+
+
+@kafka_storage.command("random-uuid")
+def random_uuid() -> None:
+    """Print an id for a cluster. It begins with a letter, so that it doesn't look like an option."""
+    tell(base64.urlsafe_b64encode(b"\x10" + uuid.uuid4().bytes[1:]).decode().rstrip("="))
+
+
+@kafka_storage.command("format")
+@click.option("-c", "--config", required=True, metavar="FILE")
+@click.option("-S", "--add-scram", multiple=True, metavar="MECHANISM=[name=NAME,password=PASSWORD]")
+@click.option("-t", "--cluster-id", expose_value=False, help="Has no effect: set CLUSTER_ID.")
+@click.option("-r", "--release-version", "-I", "--initial-controllers", expose_value=False, help="Have no effect.")
+@click.option("-f", "--feature", multiple=True, expose_value=False, help="Has no effect.")
+@click.option(
+    *("-g", "--ignore-formatted", "-s", "--standalone", "-N", "--no-initial-controllers"),
+    is_flag=True,
+    expose_value=False,
+    help="Have no effect.",
+)
+def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
+    """Note the users for the first start. A folder that a node has used stays as it is."""
+    if not add_scram:
+        return
+    from walrusmq.broker import formatted_users
+    from walrusmq.broker.data_folder import IDENTITY_NAME
+    from walrusmq.broker.settings import SettingError, Settings
+    from walrusmq.broker.settings.from_kafka import start_line
+
+    users: formatted_users.Users = {}
+    for name, credential in map(_scram_user, add_scram):
+        users.setdefault(name, []).append(credential)
+    try:
+        folder = Settings.load({}, {**os.environ, start_line.VARIABLE: shlex.quote(config)}).data_dir
+        if os.path.exists(os.path.join(folder, IDENTITY_NAME)):
+            tell(f"{folder} is in use already, so --add-scram has no effect: see `walrusmq users`", err=True)
+        else:
+            formatted_users.write(folder, users)
+    except (SettingError, OSError) as error:
+        raise Failed(f"can't store the users of --add-scram: {error}") from None
+
+
+def _scram_user(text: str) -> tuple[str, Credential]:
+    """Read one ``--add-scram``. No error repeats it."""
+    from walrusmq.broker.metadata.users import check_hashing, checked_mechanism
+    from walrusmq.protocol.errors import KafkaError
+    from walrusmq.protocol.scram import MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, Credential
+
+    whole = _SCRAM.fullmatch(text.strip())
+    parts = [part.partition("=") for part in whole[2].split(",")] if whole else []
+    given = {key: re.sub(r'(?s)\A"(.*)"\Z', r"\1", value) for key, _, value in parts}
+    secret = given.keys() - {"name", "iterations", "salt"}
+    has_secret = secret == {"password"} or (secret == {"saltedpassword"} and "salt" in given)
+    is_whole = has_secret and all(given.values()) and len(given) == len(parts)
+    try:
+        if whole is None or whole[1] not in SCRAM_MECHANISMS or not is_whole:
+            raise ValueError
+        name, iterations = given.get("name", ""), int(given.get("iterations", MIN_ITERATIONS))
+        mechanism = checked_mechanism(name.encode().decode(), SCRAM_MECHANISMS[whole[1]])
+        salt = base64.b64decode(given["salt"], validate=True) if "salt" in given else secrets.token_bytes(SALT_BYTES)
+        check_hashing(mechanism, iterations, salt)
+        if "password" in given:
+            salted = mechanism.salted(given["password"], salt, iterations)
+        else:
+            salted = base64.b64decode(given["saltedpassword"], validate=True)
+    except (ValueError, binascii.Error):
+        raise click.UsageError("--add-scram must look like SCRAM-SHA-256=[name=NAME,password=PASSWORD]") from None
+    except KafkaError as error:
+        raise click.UsageError(f"--add-scram: {error}") from None
+    return name, Credential.of_salted(mechanism, iterations, salt, salted)
