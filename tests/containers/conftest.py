@@ -16,6 +16,7 @@ from pathlib import Path
 import docker
 import pytest
 from docker.errors import BuildError, DockerException, ImageNotFound
+from support import isolation
 
 SOURCES = Path(__file__).parents[2]
 
@@ -47,7 +48,8 @@ def engine() -> Iterator[docker.DockerClient]:
         client.ping()
     except DockerException as error:
         pytest.skip(f"needs Docker: {error}")
-    yield client
+    with isolation.isolated(client):
+        yield client
     client.close()
 
 

@@ -14,6 +14,7 @@ import docker
 import pytest
 import yaml
 from docker.models.containers import Container
+from support import isolation
 from support.broker_process import free_port
 from support.containers import has_all_copies, run, wait_for_series
 
@@ -61,6 +62,7 @@ def compose(
         "command": ["produce", "greetings", "hello"],
     }
     options = ["--project-directory", FILE.parent, "-p", f"walrusmq-{uuid.uuid4().hex}"]
+    content["networks"] = yaml.safe_load(isolation.COMPOSE_FILE.read_text())["networks"]
     for number, each in enumerate([content, *more_files]):
         (tmp_path / f"{number}.yaml").write_text(yaml.safe_dump(each))
         options += ["-f", tmp_path / f"{number}.yaml"]
@@ -88,21 +90,25 @@ def test_the_cluster_keeps_its_records_in_new_containers_even_without_the_first_
 
     def up() -> None:
         compose("up", "-d", "application", "prometheus")
+        for service in (*NODES, "prometheus"):
+            isolation.publish(engine.api, container(service).id)
         application = container("application")
         assert application.wait()["StatusCode"] == 0, application.logs()
 
+    def address(port: int) -> str:
+        return f"127.0.0.1:{engine.api.port(container('node-1').id, port)[0]['HostPort']}"
+
     up()
-    with CheckedTraffic(compose("port", "node-1", "9092"), "orders") as traffic:
+    with CheckedTraffic(address(9092), "orders") as traffic:
         traffic.wait_for_progress()
     (volume,) = (mount["Name"] for mount in container("node-1").attrs["Mounts"])
-    # Unlike `down`, this keeps the network. Nodes try each other's old addresses first, which must not lead out of it.
-    compose("rm", "--stop", "--force")
+    compose("down")
     engine.volumes.get(volume).remove()
     up()
     until(lambda: has_all_copies(container("node-1"), "orders", 4))
     traffic.read_again()
     assert run(container("node-2"), "walrusmq", "consume", "greetings") == "hello\nhello\n"
-    with CheckedTraffic(compose("port", "node-1", "9095"), "through-the-gateway") as other:
+    with CheckedTraffic(address(9095), "through-the-gateway") as other:
         other.wait_for_progress()
     prometheus = container("prometheus")
     wait_for_series(prometheus, "sum(walrus_ready) == 3")

@@ -12,6 +12,7 @@ import docker
 import pytest
 from confluent_kafka.admin import AdminClient
 from docker.errors import ContainerError
+from support import isolation
 from support.broker_process import free_port
 from support.confluent import consume, produce
 from support.containers import run
@@ -24,7 +25,7 @@ FILES = Path(__file__).parents[1] / "data" / "from_kafka"
 
 @pytest.fixture
 def compose(program: list[str], tmp_path: Path) -> Iterator[Callable[..., str]]:
-    options = ["-f", tmp_path / "compose.yaml", "-p", f"walrusmq-{uuid.uuid4().hex}"]
+    options = ["-f", tmp_path / "compose.yaml", "-f", isolation.COMPOSE_FILE, "-p", f"walrusmq-{uuid.uuid4().hex}"]
 
     def compose(*arguments: str) -> str:
         done = subprocess.run([*program, *options, *arguments], capture_output=True, text=True, check=False)
@@ -68,6 +69,8 @@ def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_
     def up() -> str:
         compose("up", "-d")
         ids = compose("ps", "-q").split()
+        for each in ids:
+            isolation.publish(engine.api, each)
         until(lambda: all(engine.containers.get(each).health == "healthy" for each in ids))
         (network,) = engine.containers.get(ids[0]).attrs["NetworkSettings"]["Networks"]
         return network
@@ -79,14 +82,60 @@ def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_
     assert run(broker, "kafka-topics.sh", *create.split()) == "Created topic orders.\n"
     produce(bootstrap, "orders", [Sample(b"k", b"from the host")])
     engine.containers.run(image, f"produce orders 'from inside' -p 0 -b {inside}", network=network, remove=True)
-    # This removes the unnamed volume /data too. The network stays, since nodes try each other's old addresses first.
-    compose("rm", "--stop", "--force", "-v")
+    compose("rm", "--stop", "--force", "-v")  # this removes the unnamed volume /data too
     network = up()
     assert {each.record.value for each in consume(bootstrap, "orders", 2)} == {b"from the host", b"from inside"}
     read = engine.containers.run(image, ["consume", "orders", "-b", inside], network=network, remove=True)
     assert sorted(read.splitlines()) == [b"from inside", b"from the host"]
     cluster = AdminClient({"bootstrap.servers": bootstrap}).list_topics(timeout=60)
     assert (sorted(cluster.brokers), len(cluster.topics["orders"].partitions)) == (node_ids, 3)
+
+
+LOGINS = "KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256"
+FORMAT = "format --ignore-formatted -t $(kafka-storage random-uuid) --add-scram 'SCRAM-SHA-256=[name=ann,password=pw]'"
+CONFLUENT, BITNAMI = "/etc/confluent/docker", "/opt/bitnami/scripts/kafka"
+SCRIPTS = {
+    "confluent": f"""set -e; export {LOGINS} KAFKA_LOG_DIRS=/var/lib/kafka/data
+        /bin/kafka-storage random-uuid > /var/lib/kafka/data/clusterID
+        sed -i '/KAFKA_ZOOKEEPER_CONNECT/d' {CONFLUENT}/configure
+        echo "kafka-storage {FORMAT} -c /etc/kafka/kafka.properties" >> {CONFLUENT}/ensure
+        {CONFLUENT}/run""",
+    "bitnami": f"""{BITNAMI}/setup.sh && kafka-storage.sh {FORMAT} --config "$KAFKA_CONF_FILE"
+        printf 'listeners=SASL_PLAINTEXT://:9092\\nsasl.enabled.mechanisms=SCRAM-SHA-256\\n' >> "$KAFKA_CONF_FILE"
+        exec {BITNAMI}/entrypoint.sh /run.sh""",
+    "apache": f"""kafka-storage.sh {FORMAT} -c /opt/kafka/config/server.properties
+        {LOGINS} exec /__cacert_entrypoint.sh /etc/kafka/docker/run""",
+    "overrides": f"""cd /opt/kafka && bin/kafka-storage.sh {FORMAT} -c config/kraft/server.properties
+        exec bin/kafka-server-start.sh config/kraft/server.properties --override listeners=SASL_PLAINTEXT://:9092""",
+}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_a_command_that_starts_kafka_runs_and_keeps_its_logins(
+    name: str, image: str, engine: docker.DockerClient
+) -> None:
+    node = engine.containers.run(image, ["bash", "-c", SCRIPTS[name]], detach=True)
+    try:
+        until(lambda: node.reload() or node.status == "exited" or b" ready on " in node.logs())
+        assert b" ready on SASL_PLAINTEXT://" in node.logs(), node.logs().decode()
+        assert node.exec_run("walrusmq users list --user ann", environment=["WALRUS_PASSWORD=pw"]).exit_code == 0
+        assert node.exec_run("walrusmq users list --user ann", environment=["WALRUS_PASSWORD=no"]).exit_code == 1
+    finally:
+        node.remove(force=True, v=True)
+
+
+@pytest.mark.parametrize(
+    ("script", "advice"),
+    [
+        ("sed -i s/PLAINTEXT/SSL/ /etc/kafka/kafka.properties", "remove the line that does this"),
+        ("(sleep 60; kafka-acls --add --deny-principal User:eve) &", "line 1 of the service's `command:` calls"),
+    ],
+)
+def test_a_command_whose_protection_would_be_lost_is_refused(
+    script: str, advice: str, image: str, engine: docker.DockerClient
+) -> None:
+    with pytest.raises(ContainerError, match=advice):
+        engine.containers.run(image, ["sh", "-c", f"{script}\n{CONFLUENT}/run"], remove=True)
 
 
 def test_a_volume_with_kafkas_data_is_refused_and_left_as_it_is(image: str, engine: docker.DockerClient) -> None:

@@ -13,6 +13,7 @@ import docker
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from docker.errors import ContainerError
+from support import isolation
 from support.confluent import consume, produce
 from support.containers import get, run
 from support.pages import commands, snippets
@@ -29,6 +30,16 @@ import os, time, walrusmq.cli
 pwrite = os.pwrite
 os.pwrite = lambda *arguments: time.sleep(0.06) or pwrite(*arguments)
 walrusmq.cli.main(["serve"])
+"""
+ISOLATED = f"""
+import sys, docker, pytest
+sys.path.append({str(Path(__file__).parents[1])!r})
+from support.isolation import isolated
+
+@pytest.fixture(autouse=True)
+def without_a_route():
+    with isolated(docker.from_env()):
+        yield
 """
 CLUSTER_ID, OTHER_CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg", "q1Sh-9_ISia_zwGINzRvyQ"
 
@@ -134,6 +145,11 @@ def test_the_image_is_small_and_runs_without_privileges(
     assert built.attrs["Config"]["User"] == "10001:10001"
 
 
+def test_the_image_can_make_certificates_and_check_tokens(image: str, engine: docker.DockerClient) -> None:
+    script = "walrusmq certificates --help >/dev/null && python -c 'import jwt, cryptography.x509'"
+    assert engine.containers.run(image, ["sh", "-c", script], remove=True) == b""
+
+
 def test_a_test_container_accepts_topics_with_the_copies_of_production(image: str) -> None:
     with WalrusMQContainer(image) as node:
         admin = AdminClient({"bootstrap.servers": node.get_bootstrap_server()})
@@ -143,6 +159,7 @@ def test_a_test_container_accepts_topics_with_the_copies_of_production(image: st
 def test_the_example_in_the_testing_docs_passes(image: str, tmp_path: Path) -> None:
     (snippet,) = re.findall(r"```python\n(# test_container.py\n.*?)```", PAGE.read_text(), re.DOTALL)
     (tmp_path / "test_container.py").write_text(snippet)
+    (tmp_path / "conftest.py").write_text(ISOLATED)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(tmp_path)]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -152,7 +169,7 @@ def test_the_commands_in_the_container_docs_work(image: str, volume: str, engine
     """Uses a free name and port. The fixture has built the image."""
     page = (re.sub(r"(?<=[ecv] )walrus\b", volume, snippet) for snippet in snippets("docs/containers.md"))
     (_build, start), use, *_ = map(commands, page)
-    subprocess.run(start.replace("9092:9092", ":9092"), shell=True, check=True)
+    subprocess.run(start.replace("9092:9092", f":9092 --network {isolation.default_network}"), shell=True, check=True)
     container = engine.containers.get(volume)
     try:
         until(lambda: b" ready on " in container.logs())

@@ -23,9 +23,7 @@ def run(container: Container, *command: str) -> str:
 
 def get(container: Container, path: str, port: int = HTTP_PORT) -> tuple[int, str]:
     """Status and text of a page on a published port. The status is 0 if nothing answers."""
-    container.reload()
-    published = container.ports.get(f"{port}/tcp")
-    assert published, container.logs().decode()
+    published = container.client.api.port(container.id, port)
     try:
         with urlopen(f"http://127.0.0.1:{published[0]['HostPort']}{path}", timeout=PATIENCE_S) as page:
             return page.status, page.read().decode()
