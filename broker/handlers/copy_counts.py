@@ -14,6 +14,7 @@ from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import min_insync, possible_copies
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.replication.closing import is_enough, members_of
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import STORE, SealedSegment
@@ -76,9 +77,10 @@ class Copies:
         dead = tuple(each for each in members if each in image.nodes and not image.is_live(each))
         if not any(map(image.is_live, members)):
             return dead
-        can_close = config.allows_unclean_election or any(map(image.is_live, image.witnesses(partition)))
-        if dead and image.is_fenced(partition) and not can_close:
-            return dead
+        if dead and image.is_fenced(partition) and not config.allows_unclean_election:
+            closing = members_of(image, partition)
+            if not is_enough(closing, closing.running, needed):
+                return dead
         if len(image.live_nodes) < needed:
             return tuple(node.id for node in image.nodes.values() if not node.is_live)
         return ()

@@ -92,8 +92,8 @@ class ImageState:
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
         return [node_id for node_id, incarnation in members if self.is_current(node_id, incarnation)]
 
-    def witnesses(self, partition: PartitionImage) -> list[int]:
-        """The open segment's members that can't have lost anything that they acknowledged, live or not."""
+    def trusted_members(self, partition: PartitionImage) -> list[int]:
+        """The open segment's members that know of no loss of anything that they acknowledged, live or not."""
         loss = Loss.ANY if partition.open.is_synced else Loss.UNSYNCED
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
         return [each for each, since in members if each in self.nodes and not self.nodes[each].has_lost(loss, since)]

@@ -34,7 +34,7 @@ class Offsets(NamedTuple):
 
 
 def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Container[int]) -> list[Offsets]:
-    """The offsets whose records may be lost with these nodes. A shared open segment is safe with any witness."""
+    """The offsets whose records may be lost with these nodes. A shared open segment stays with a trusted member."""
     ranges = [
         Offsets(max(segment.first_offset, partition.log_start_offset), segment.end_offset)
         for segment in partition.sealed
@@ -42,8 +42,8 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
     ]
     opened = partition.open
     if any(member in gone for member in opened.members):
-        witnesses = image.witnesses(partition) if opened.is_shared else ()
-        if all(witness in gone for witness in witnesses):
+        trusted = image.trusted_members(partition) if opened.is_shared else ()
+        if all(member in gone for member in trusted):
             ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset), None))
     merged: list[Offsets] = []
     for each in ranges:

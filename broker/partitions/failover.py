@@ -14,17 +14,17 @@ from functools import partial
 from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
-from walrusmq.broker.metadata.members import confirmations
+from walrusmq.broker.metadata.members import confirmations, min_insync
 from walrusmq.broker.metadata.placement import next_in_ring
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S
 from walrusmq.broker.partitions.seals import Seal, Seals
 from walrusmq.broker.replication.answers import Answers
-from walrusmq.broker.replication.closing import End, Members, closers, members_of, safe_end
+from walrusmq.broker.replication.closing import End, Members, closers, has_witness, members_of, safe_end, why_waiting
 from walrusmq.broker.replication.questions import Questions
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -154,16 +154,13 @@ class Failover:
         topic = image.topics[key[0]]
         config, confirmed, members = self._led.log_config(topic), confirmations(image), members_of(image, partition)
         question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
-        sizes = await self._describe(question, members, [each for each in members.all if each in confirmed])
-        has_all_live = all(each in sizes for each in members.all if each in confirmed)
+        sizes, unable = await self._describe(question, members, [each for each in members.all if each in confirmed])
         allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
-        end = safe_end(members, sizes, allows_unclean=allows_unclean and has_all_live)
+        end = safe_end(
+            members, sizes, min_insync(image, partition, config), unable=unable, allows_unclean=allows_unclean
+        )
         if end is None:
-            missing = ", ".join(str(each) for each in members.registered if each not in sizes)
-            raise ReplicaNotAvailable(
-                f"the nodes that answer may have lost records, so it waits for node {missing}. To go on without, set "
-                "unclean.leader.election.enable, or remove that node with --lose-records"
-            )
+            raise ReplicaNotAvailable(why_waiting(members, sizes))
         follower = await self._answers.stopped_copy(question, me)
         question.size_bytes = end.size_bytes
         await self._answers.complete(follower, question, end.node_id)
@@ -189,11 +186,12 @@ class Failover:
         )  # fmt: skip
         _report(f"{topic.name}-{key[1]}", end, sealed.end_offset, next_first_offset)
 
-    async def _describe(self, question: Question, members: Members, live: list[int]) -> dict[int, int]:
-        """The size of each member's copy."""
+    async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
+        """The size of each member's copy, and the members that can't read theirs."""
         loop = asyncio.get_running_loop()
         asking = {loop.create_task(self._questions.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}
+        unable: set[int] = set()
         until_s: float | None = None
         try:
             while asking and (until_s is None or loop.time() < until_s):
@@ -203,12 +201,14 @@ class Failover:
                     node_id, answer = asking.pop(task), task.result()
                     if not answer.error_code:
                         sizes[node_id] = answer.size_bytes
-                if until_s is None and self._parts.me.node_id in sizes and safe_end(members, sizes) is not None:
+                    elif answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                        unable.add(node_id)
+                if until_s is None and self._parts.me.node_id in sizes and has_witness(members, sizes):
                     until_s = loop.time() + OTHER_MEMBERS_S
         finally:
             for task in asking:
                 task.cancel()
-        return sizes
+        return sizes, unable
 
 
 def _report(name: str, end: End, end_offset: int, next_first_offset: int) -> None:

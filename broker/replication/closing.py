@@ -1,16 +1,27 @@
 """Where a fenced segment may end, given its members' answers, and who closes it. No I/O.
 
-A record was acknowledged only if all members had it. So a witness, which has lost nothing, has every such record.
-Without one, only the answers of all members show how far the log went.
+A record was acknowledged only if all members had it. But a disk can lose records without its node noticing, so what an
+answer is worth depends on where it comes from:
+
+- A *witness* has run since the segment opened, and knows its end from memory. Its answer is enough.
+- A member that has restarted and knows of no loss gives one of the ``min.insync.replicas`` answers that are needed.
+- A member that knows of a loss counts only if all members have answered.
+
+Without a witness, every live member is waited for. The segment ends where the longest copy does, even if that is empty.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+
+WAY_OUT = (
+    "Start it. If it is gone for good, run `walrusmq node remove`, which says if records would be lost. To go on at "
+    "once, and lose what only that node has, set unclean.leader.election.enable"
+)
 
 
 class Members(NamedTuple):
@@ -21,7 +32,11 @@ class Members(NamedTuple):
     """The others were removed, and are never waited for."""
     witnesses: Collection[int]
     intact: Collection[int]
-    """Those that have lost at most what they hadn't synced."""
+    """Those that know of no loss, except of what they hadn't synced."""
+    trusted: Collection[int] = ()
+    """Those that know of no loss of anything that they acknowledged."""
+    running: Collection[int] = ()
+    """Those that are live, or starting."""
 
 
 class End(NamedTuple):
@@ -37,18 +52,55 @@ def members_of(image: ClusterImage, partition: PartitionImage) -> Members:
     """The members of a partition's open segment."""
     since = dict(zip(partition.open.members, partition.member_incarnations, strict=True))
     registered = [node_id for node_id in since if node_id in image.nodes]
-    intact = [node_id for node_id in registered if not image.nodes[node_id].has_lost(Loss.ANY, since[node_id])]
-    return Members(partition.open.members, registered, image.witnesses(partition), intact)
+    return Members(
+        all=partition.open.members,
+        registered=registered,
+        witnesses=image.current_members(partition),
+        intact=[node_id for node_id in registered if not image.nodes[node_id].has_lost(Loss.ANY, since[node_id])],
+        trusted=image.trusted_members(partition),
+        running=list(filter(image.is_live, registered)),
+    )
 
 
-def safe_end(members: Members, sizes: Mapping[int, int], *, allows_unclean: bool = False) -> End | None:
-    """The end, by the sizes that members have answered so far. None if those don't tell yet."""
-    has_witness = any(node_id in sizes for node_id in members.witnesses)
-    if not sizes or not (has_witness or allows_unclean or all(node_id in sizes for node_id in members.registered)):
+def has_witness(members: Members, answered: Container[int]) -> bool:
+    """Whether a witness is among these nodes."""
+    return any(node_id in answered for node_id in members.witnesses)
+
+
+def is_enough(members: Members, answered: Container[int], min_insync: int) -> bool:
+    """Whether one of these nodes has every acknowledged record, unless ``min_insync`` disks have lost it."""
+    trusted = sum(node_id in answered for node_id in members.trusted)
+    has_all = all(node_id in answered for node_id in members.registered)
+    return has_witness(members, answered) or trusted >= min_insync or has_all
+
+
+def safe_end(
+    members: Members, sizes: Mapping[int, int], min_insync: int, *, unable: Container[int] = (),
+    allows_unclean: bool = False,
+) -> End | None:  # fmt: skip
+    """The end, by the sizes that members have answered so far. None if those don't tell yet.
+
+    The ``unable`` members have answered that they can't read their copies, so there is no use in waiting for them.
+    """
+    is_awaited = any(node_id not in sizes and node_id not in unable for node_id in members.running)
+    if not sizes or (is_awaited and not has_witness(members, sizes)):
         return None
+    is_safe = is_enough(members, sizes, min_insync)
+    if not (is_safe or allows_unclean):
+        return None
+    has_trusted = any(node_id in sizes for node_id in (*members.witnesses, *members.trusted))
+    has_all_synced = all(node_id in sizes for node_id in members.all) and bool(members.intact)
     longest = max(sizes, key=sizes.__getitem__)
-    is_whole = has_witness or (all(node_id in sizes for node_id in members.all) and bool(members.intact))
-    return End(longest, sizes[longest], may_lack_records=not is_whole)
+    return End(longest, sizes[longest], may_lack_records=not (is_safe and (has_trusted or has_all_synced)))
+
+
+def why_waiting(members: Members, answered: Container[int]) -> str:
+    """What to tell an operator while `safe_end` finds no end."""
+    missing = [node_id for node_id in members.registered if node_id not in answered]
+    running = [node_id for node_id in missing if node_id in members.running]
+    names = ", ".join(map(str, running or missing))
+    advice = "That node is up, and hasn't answered yet" if running else WAY_OUT
+    return f"the nodes that answer have restarted and may have lost records, so it waits for node {names}. {advice}"
 
 
 def closers(image: ClusterImage, members: Members, turn: int) -> list[int]:
@@ -56,7 +108,7 @@ def closers(image: ClusterImage, members: Members, turn: int) -> list[int]:
 
     ``turn`` differs by partition, so that a dead node's partitions spread over the others.
     """
-    for nodes in (members.witnesses, members.intact, members.registered):
+    for nodes in (members.witnesses, members.trusted, members.intact, members.registered):
         if live := sorted(filter(image.is_live, nodes)):
             return live[turn % len(live) :] + live[: turn % len(live)]
     return []

@@ -111,7 +111,7 @@ def test_a_loss_ends_a_witness_for_good(is_synced: bool, loss: Loss, is_witness:
     applied.apply(register(2, loss=loss))
     applied.apply(register(2))
     image = ClusterImage.restore(applied.image.snapshot())
-    assert (2 in image.witnesses(image.partition(topic_id(1), 0))) == is_witness
+    assert (2 in image.trusted_members(image.partition(topic_id(1), 0))) == is_witness
 
 
 def test_each_command_of_a_batch_is_applied_or_refused_by_itself() -> None:

@@ -108,14 +108,14 @@ async def test_two_nodes_continue_after_all_three_have_ended(tmp_path: Path, end
         assert await nodes.put(b"second", producer=Producer(7, 0, 1)) == 1
 
 
-async def test_a_wiped_member_is_filled_from_a_witness(tmp_path: Path) -> None:
+async def test_a_wiped_member_is_filled_from_the_others(tmp_path: Path) -> None:
     async with copied_topic(tmp_path) as nodes:
         await nodes.create(2, 3, 1)
         await nodes.put(b"first")
         await nodes.kill(1, 2, 3)
         wipe_topics(nodes, 3)
-        await nodes.start(1, 3)
-        await nodes.has_members(1, 3)
+        await nodes.start(1, 2, 3)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
         assert nodes.log_path(3).read_bytes() == nodes.log_path(1).read_bytes()
         assert await nodes.read() == {0: b"first"}
 
@@ -213,8 +213,8 @@ async def test_a_member_whose_copy_is_gone_doesnt_say_that_records_are_lost(
         await nodes.put(b"kept")
         await nodes.kill(1, 2, 3)
         nodes.log_path(3).unlink()
-        await nodes.start(1, 3)
-        await nodes.has_members(1, 3)
+        await nodes.start(1, 2, 3)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
         assert await nodes.read() == {0: b"kept"}
         assert "other copies replace it" in caplog.text
         assert "put it back" not in caplog.text

@@ -2,27 +2,47 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.broker.replication.closing import End, Members, safe_end
+from walrusmq.broker.replication.closing import End, Members, safe_end, why_waiting
 
 ALL = (1, 2, 3)
+
+
+def members(witnesses=(), trusted=ALL, intact=ALL, running=(), registered=ALL):
+    return Members(ALL, registered, witnesses, intact, trusted, running)
 
 
 @pytest.mark.parametrize(
     ("members", "sizes", "end"),
     [
-        pytest.param(Members(ALL, ALL, [2], [2]), {2: 10}, End(2, 10, False), id="one witness is enough"),
-        pytest.param(Members(ALL, ALL, [2], [2]), {2: 10, 3: 20}, End(3, 20, False), id="the longest counts"),
-        pytest.param(Members(ALL, ALL, [1], [1]), {2: 10, 3: 20}, None, id="a silent witness is none"),
-        pytest.param(Members(ALL, ALL, [], ALL), {1: 0, 2: 5, 3: 0}, End(2, 5, False), id="all have answered"),
-        pytest.param(Members(ALL, ALL, [], []), {1: 0, 2: 5, 3: 0}, End(2, 5, True), id="all disks were replaced"),
-        pytest.param(Members(ALL, [2, 3], [], [2]), {2: 5, 3: 0}, End(2, 5, True), id="the missing one was removed"),
+        pytest.param(members([2], running=ALL), {2: 10}, End(2, 10, False), id="one witness is enough"),
+        pytest.param(members([2]), {2: 10, 3: 20}, End(3, 20, False), id="the longest counts"),
+        pytest.param(members([1], [1]), {2: 10, 3: 20}, None, id="a silent witness is none"),
+        pytest.param(members(), {2: 10}, None, id="one restarted member isn't enough"),
+        pytest.param(members(), {2: 0}, None, id="nor is it for an empty segment"),
+        pytest.param(members(), {2: 0, 3: 5}, End(3, 5, False), id="two restarted members are"),
+        pytest.param(members(running=ALL), {2: 0, 3: 5}, None, id="a live member is waited for"),
+        pytest.param(members(trusted=[1, 2]), {2: 0, 3: 5}, None, id="a member with a loss doesn't count"),
+        pytest.param(members(trusted=[]), {1: 0, 2: 5, 3: 0}, End(2, 5, False), id="all have answered"),
+        pytest.param(members([], [], []), {1: 0, 2: 5, 3: 0}, End(2, 5, True), id="all disks were replaced"),
+        pytest.param(members([], [], [2], [], [2, 3]), {2: 5, 3: 0}, End(2, 5, True), id="the trusted one was removed"),
+        pytest.param(members([], [2], [2], [], [2]), {2: 5}, End(2, 5, False), id="the others were removed"),
     ],
 )
-def test_an_end_needs_a_witness_or_every_member(members: Members, sizes: dict[int, int], end: End | None) -> None:
-    assert safe_end(members, sizes) == end
+def test_an_end_needs_a_witness_or_enough_restarted_members(members, sizes, end):
+    assert safe_end(members, sizes, 2) == end
 
 
-def test_an_unclean_election_takes_what_is_there_and_says_so() -> None:
-    members = Members(ALL, ALL, [1], ALL)
-    assert safe_end(members, {2: 10}, allows_unclean=True) == End(2, 10, True)
-    assert safe_end(members, {}, allows_unclean=True) is None
+def test_a_live_member_that_cant_read_its_copy_isnt_waited_for_and_doesnt_count():
+    assert safe_end(members(running=ALL), {2: 0, 3: 5}, 2, unable=[1]) == End(3, 5, False)
+    assert safe_end(members(running=ALL), {3: 5}, 2, unable=[1, 2]) is None
+
+
+def test_an_unclean_election_takes_what_the_live_members_have_and_says_so():
+    assert safe_end(members(), {2: 10}, 2, allows_unclean=True) == End(2, 10, True)
+    assert safe_end(members(running=[2, 3]), {2: 10}, 2, allows_unclean=True) is None
+    assert safe_end(members(), {}, 2, allows_unclean=True) is None
+
+
+def test_the_way_out_is_named_only_for_a_node_that_is_down():
+    assert "waits for node 1, 3. Start it" in why_waiting(members(running=[2]), [2])
+    assert "waits for node 3. That node is up" in why_waiting(members(running=[2, 3]), [2])

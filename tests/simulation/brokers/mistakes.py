@@ -68,8 +68,11 @@ IGNORES_RESTARTS = Edit(
 )
 ANY_MEMBER_CLOSES = Edit(
     "broker.replication.closing:closers",
-    "(members.witnesses, members.intact, members.registered)",
+    "(members.witnesses, members.trusted, members.intact, members.registered)",
     "[members.registered]",
+)
+ONE_DISKS_WORD = Edit(
+    "broker.replication.closing:members_of", "image.current_members(partition)", "image.trusted_members(partition)"
 )
 
 OPEN_SEGMENTS = (
@@ -119,13 +122,13 @@ OPEN_SEGMENTS = (
         "a wiped member is a witness",
         scenarios.only_a_wiped_member_is_up,
         checks.KEEPS_OFFSET,
-        (Edit("broker.metadata.appliers:_losses", "kind <= loss", "kind <= loss < Loss.ANY"),),
+        (Edit("broker.metadata.appliers:_losses", "kind <= loss", "kind <= loss < Loss.ANY"), ONE_DISKS_WORD),
     ),
     Mistake(
         "a member that lost unsynced bytes is a witness",
         scenarios.only_a_member_that_lost_power_is_up,
         checks.KEEPS_OFFSET,
-        (Edit(f"{IMAGE}.witnesses", "Loss.UNSYNCED", "Loss.ANY"),),
+        (Edit(f"{IMAGE}.trusted_members", "Loss.UNSYNCED", "Loss.ANY"), ONE_DISKS_WORD),
     ),
     Mistake(
         "a restarted leader goes on",
@@ -177,8 +180,8 @@ OPEN_SEGMENTS = (
         WRITABLE,
         (
             Edit(
-                "broker.replication.closing:safe_end",
-                "all(node_id in sizes for node_id in members.registered)",
+                "broker.replication.closing:is_enough",
+                "all(node_id in answered for node_id in members.registered)",
                 "False",
             ),
         ),

@@ -216,7 +216,7 @@ def the_leader_reboots_before_it_is_missed(scene: Scene) -> None:
 
 @scenario()
 def only_a_follower_that_was_lost_is_up(scene: Scene) -> None:
-    """It has lost nothing, so it is a witness. But it lacks the last record."""
+    """It has lost nothing, but it lacks the last record. The leader returns without its records."""
     scene.produce()
     scene.hold_proposals()
     scene.followers[0].kill()
