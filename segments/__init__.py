@@ -3,7 +3,8 @@
 - Appending: ``append_queue`` is the entry point, and holds ``queued_batches``. ``preparation`` unpacks, and
   ``admission`` judges transactional batches and markers. ``partition`` checks the ``lease`` and
   writes, and ``commit`` runs ``sync_rounds``, in which many partitions share a sync of the ``journal``.
-  The ``acknowledged_log`` says when a batch counts. ``slow_writes`` and ``full_disk`` deal with a failing disk.
+  The ``sync_policy`` says when a log is synced, and the ``acknowledged_log`` when a batch counts. ``slow_writes`` and
+  ``full_disk`` deal with a failing disk.
 - Following: ``follower_logs`` has a ``follower_log`` for each open segment of another leader. ``offers`` has the next.
 - Reading: ``partition_log``, with ``reading`` by offset and ``lookups`` by time. It skips ``unreadable`` batches.
   ``committed_reads`` cuts a read at the last stable offset.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 from abc import abstractmethod
+from enum import Enum
 from typing import Protocol
 
 from walrusmq.protocol.errors import (
@@ -18,7 +19,7 @@ from walrusmq.segments.chain import Chain
 from walrusmq.segments.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import Producers
-from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
+from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.partition_log import PartitionLog
 from walrusmq.segments.segment import SealedSegment
 from walrusmq.segments.shared import StoreResources
@@ -28,6 +29,18 @@ logger = logging.getLogger("walrusmq.segments")
 
 Mark = tuple[int, int, int]
 """A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
+
+
+class PartitionState(Enum):
+    """A partition goes from OPEN to STOPPED and back with each rollover. GONE and DELETED are final."""
+
+    OPEN = "its open segment takes appends"
+    STOPPED = "its open segment is being sealed, and never takes another append"
+    GONE = "another node leads it, or this one is shutting down"
+    DELETED = "its topic was deleted"
+
+
+OPEN, STOPPED, GONE, DELETED = PartitionState
 
 
 class Followers(Protocol):
@@ -50,17 +63,14 @@ class AcknowledgedLog(PartitionLog):
     """Adds syncs and followers to the reads of `PartitionLog`. `Partition` adds appends."""
 
     __slots__ = (
-        "_flush_offset",
         "_for_followers",
-        "_is_deleted",
         "_syncs_each",
         "_why_gone",
         "acknowledgements",
         "followers",
-        "is_gone",
         "is_held",
-        "is_open",
         "may_have_moved",
+        "state",
         "takes_directly",
     )
 
@@ -77,29 +87,59 @@ class AcknowledgedLog(PartitionLog):
         log_start_offset: int,
     ) -> None:
         super().__init__(shared, topic, topic_id, index, config, chain, log, producers, log_start_offset)
-        self.is_open = True
-        """Whether the open segment takes appends."""
+        self.state = OPEN
         self.takes_directly = False
         """Whether a producer's batch may go to `append_fields` at once.
 
-        `AppendQueue` sets it when an append wasn't blocked. Anything that could block the next one clears it.
+        `AppendQueue` sets it when an append wasn't blocked. Whatever could block the next one calls `queue_appends`.
         """
-        self.is_gone = self._is_deleted = False
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.followers: Followers | None = None
         """Set for each shared segment, before its first append."""
         self.is_held = False
-        """Whether batches must wait, because a follower is far behind."""
+        """Whether batches must wait, because a follower is far behind. See `hold`."""
         self.may_have_moved = False
         """Whether this node has proposed another leader for the next segment. That one may be appending already."""
         self.acknowledgements = Acknowledgements()
         self._for_followers = Acknowledgements()
-        self._flush_offset = log.end_offset
         self._syncs_each = False
 
     @abstractmethod
     def _ask_for_rollover(self, reason: str) -> None:
         """Have the open segment sealed at once."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the open segment takes appends."""
+        return self.state is OPEN
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether this node has stopped serving it, for good."""
+        return self.state is GONE or self.state is DELETED
+
+    def queue_appends(self) -> None:
+        """Send the next append through `AppendQueue`, which finds out whether it must wait."""
+        self.takes_directly = False
+
+    def hold(self) -> None:
+        """Make batches wait until `release`."""
+        self.is_held = True
+        self.queue_appends()
+
+    def release(self) -> None:
+        """End a `hold`. The caller resumes the queue."""
+        self.is_held = False
+
+    def stop(self) -> None:
+        """Permanently stop appends to the open segment."""
+        if self.state is OPEN:
+            self._enter(STOPPED)
+
+    def _enter(self, state: PartitionState) -> None:
+        assert not self.is_gone or state in (GONE, DELETED), "a partition that has gone never returns"
+        self.state = state
+        self.queue_appends()
 
     @property
     def may_be_deposed(self) -> bool:
@@ -138,6 +178,7 @@ class AcknowledgedLog(PartitionLog):
 
     def _acknowledge(self, mark: Mark) -> None:
         if mark[0] > self.high_watermark:
+            assert mark[0] <= self.log.end_offset, "the high watermark never passes the log's end"
             self.high_watermark, self.high_position, self.high_timestamp = mark
             self._for_followers.release(mark[0])
             if self._watchers:
@@ -153,7 +194,8 @@ class AcknowledgedLog(PartitionLog):
         self._for_followers.fail(error)
 
     def _end_stream(self) -> None:
-        followers, self.followers, self.is_held = self.followers, None, False
+        followers, self.followers = self.followers, None
+        self.release()
         if followers is not None:
             followers.close()
 
@@ -171,10 +213,6 @@ class AcknowledgedLog(PartitionLog):
         else:
             self.acknowledgements.add(end_offset, callback)
 
-    def stop(self) -> None:
-        """Permanently stop appends to the open segment."""
-        self.is_open = self.takes_directly = False
-
     def sync_soon(self) -> None:
         """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
         self.shared.commit.request(self.log, self._synced)
@@ -188,24 +226,10 @@ class AcknowledgedLog(PartitionLog):
 
         Unless its topic was deleted, the batch may still be in the file. So the error doesn't say "not written".
         """
-        if self._is_deleted:
+        if self.state is DELETED:
             return self.gone()
         cause = f"{self} was closed" if self.is_gone else f"a sync of {self} failed"
         return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
-
-    def _sync_later(self, end_offset: int) -> bool:
-        """Schedule a sync, and return whether the batch is acknowledged. It waits only if `flush.messages` says so."""
-        config = self._config
-        log = self.log
-        if end_offset - self._flush_offset >= config.flush_messages:
-            self._flush_offset = end_offset
-            self.shared.commit.request(log, self._synced)
-            return False
-        if config.durability is Durability.INTERVAL:
-            self.shared.commit.request_later(log, self._synced)
-        if config.flush_ms != FOREVER:
-            self.shared.commit.request_within(log, self._synced, config.flush_ms)
-        return True
 
     def _synced(self, sync: LogSync) -> None:
         """On the loop: the commit thread is done with a sync of one of our logs."""
@@ -218,7 +242,6 @@ class AcknowledgedLog(PartitionLog):
         if sync.end_offset < log.synced_offset:  # an urgent sync has overtaken it
             return
         log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
-        self._flush_offset = max(self._flush_offset, sync.end_offset)
         if self.followers is not None:
             self.raise_high_watermark()
             self.acknowledgements.release(sync.end_offset)

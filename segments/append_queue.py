@@ -169,7 +169,7 @@ class AppendQueue:
         for line in list(self._lines.values()):
             for producer_id in list(line.parked):
                 self._unpark(line, producer_id, _shutting_down())
-            line.partition.is_held = False
+            line.partition.release()
             if not line.partition.is_open and line.refusal is None:
                 line.refusal = _shutting_down
             self._soon(line)
@@ -209,7 +209,7 @@ class AppendQueue:
             partition.refuse(batch, new_error(), self._now_ms())
             raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
         self._lines[partition] = line
-        partition.takes_directly = False
+        partition.queue_appends()
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
             batch = memoryview(bytearray(batch))
         waiting = QueuedBatch(batch, done, sender, origin)
@@ -373,7 +373,7 @@ class AppendQueue:
             self._report(line, parked.pop(0), FencedTransaction(str(answer)) if is_fenced else answer)
         if parked:
             line.ready.extendleft(reversed(parked))
-            line.partition.takes_directly = False
+            line.partition.queue_appends()
         self._soon(line)
 
     def _step_aside(self, line: PartitionQueue, waiting: QueuedBatch) -> None:

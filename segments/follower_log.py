@@ -20,14 +20,15 @@ from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.commit import Acknowledged, Acknowledgements, LogSync, settles
-from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES
+from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES, RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.transactions import marker_at
-from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
+from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import SLOW_WRITE_S
 from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.slow_writes import MAX_INLINE_BYTES
+from walrusmq.segments.sync_policy import begin_checkpoint, ever_syncs, sync_later, syncs_each
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -36,7 +37,7 @@ class FollowerLog:
     """Made by `FollowerLogs`. Used on the event loop. What waits for a thread is limited by the sender."""
 
     __slots__ = (
-        "_flush_offset", "_is_closed", "_queued", "_shared", "_stored", "_synced", "_written", "config", "failure",
+        "_is_closed", "_queued", "_shared", "_stored", "_synced", "_written", "config", "failure",
         "is_stopped", "log", "on_failed_sync", "producers", "taken_position", "written_s",
     )  # fmt: skip
 
@@ -56,7 +57,6 @@ class FollowerLog:
         """When it last took bytes, by `perf_counter`."""
         self._is_closed = False
         self._queued: deque[bytes] = deque()
-        self._flush_offset = log.end_offset
         self._stored, self._written, self._synced = Acknowledgements(), Acknowledgements(), Acknowledgements()
 
     def __str__(self) -> str:
@@ -93,6 +93,7 @@ class FollowerLog:
 
     def when_stored(self, callback: Acknowledged) -> None:
         """Call back once `is_stored` holds for what was taken so far, or with the reason why it never will."""
+        assert not self.is_stopped, "a fenced follower acknowledges nothing"
         self._stored.add(self.taken_position, callback)
 
     def stop(self) -> None:
@@ -115,10 +116,11 @@ class FollowerLog:
     async def finish(self, size_bytes: int) -> None:
         """Make the log ready to be sealed at this size, which it has reached. Raises KafkaStorageError."""
         log = self.log
+        assert log.position >= size_bytes, "a holder has the whole segment"
         log.has_final_end = True
         if log.synced_position < size_bytes:
             self.sync_soon()
-            if log.segment.is_synced or self.config.effective_durability is not Durability.NEVER:
+            if ever_syncs(self.config, log.segment):
                 synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
                 self._synced.add(size_bytes, settles(synced))
                 if (failure := await synced) is not None:
@@ -214,7 +216,7 @@ class FollowerLog:
             return
         self._sync_as_configured()
         if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
-            self._begin_checkpoint(now_ms)
+            begin_checkpoint(self._shared, log, producers, self.config, now_ms, self._when_synced_to)
 
     def _note_transactional(self, batch: memoryview, header: BatchHeader) -> Marker | None:
         marker = marker_at(lambda size, position: bytes(batch), self.log.position, header)
@@ -222,33 +224,16 @@ class FollowerLog:
         return marker
 
     def _sync_as_configured(self) -> None:
-        log, config, commit = self.log, self.config, self._shared.commit
-        if log.segment.is_synced:
+        log, commit = self.log, self._shared.commit
+        if syncs_each(self.config, log.segment):
             commit.request(log, self._sync_ended)
-            return
-        self._stored.release(log.position)
-        if config.durability is Durability.BATCH or log.end_offset - self._flush_offset >= config.flush_messages:
-            self._flush_offset = log.end_offset
-            commit.request(log, self._sync_ended)
-        elif config.durability is Durability.INTERVAL:
-            commit.request_later(log, self._sync_ended)
-        elif config.flush_ms != FOREVER:
-            commit.request_within(log, self._sync_ended, config.flush_ms)
+        else:
+            sync_later(commit, log, self.config, self._sync_ended)
+        if not log.segment.is_synced:
+            self._stored.release(log.position)
 
-    def _begin_checkpoint(self, now_ms: int) -> None:
-        log = self.log
-        log.checkpoint_position = log.position
-        if not log.segment.is_synced and self.config.effective_durability is Durability.NEVER:
-            return
-        point, snapshot = log.end_point(), self.producers.snapshot(now_ms)
-
-        def synced(error: KafkaError | None) -> None:
-            if error is None and not self.is_stopped:
-                blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
-                work = partial(log.write_checkpoint, blocks, point, snapshot)
-                self._shared.file_thread(log.folder).start(f"a checkpoint of {self}", work)
-
-        self._synced.add(point.position, synced)
+    def _when_synced_to(self, point: RecoveryPoint, then: Callable[[], None]) -> None:
+        self._synced.add(point.position, lambda error: then() if error is None and not self.is_stopped else None)
 
     def _sync_ended(self, sync: LogSync) -> None:
         log = self.log

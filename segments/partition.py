@@ -39,10 +39,11 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.markers import read_marker
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.segments.acknowledged_log import AcknowledgedLog
+from walrusmq.segments.acknowledged_log import DELETED, GONE, OPEN, AcknowledgedLog
 from walrusmq.segments.admission import MARKER, Origin, check_ticket, is_late
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.lease import ENDLESS
+from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Producers, Snapshot
@@ -53,6 +54,7 @@ from walrusmq.segments.preparation import time_to_check
 from walrusmq.segments.reading import ReadEnds
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
 from walrusmq.segments.shared import StoreResources
+from walrusmq.segments.sync_policy import begin_checkpoint, sync_later, syncs_each
 from walrusmq.segments.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 
 SLOW_WRITE_S = 0.05
@@ -144,7 +146,7 @@ class Partition(AcknowledgedLog):
     @config.setter
     def config(self, config: LogConfig) -> None:
         self._config = config
-        self.takes_directly = False
+        self.queue_appends()
         self._max_message_bytes = config.max_message_bytes
         self._stamps = config.timestamp_type is TimestampType.LOG_APPEND_TIME
         self._before_max_ms = config.timestamp_before_max_ms
@@ -152,7 +154,7 @@ class Partition(AcknowledgedLog):
         self._never_syncs = (
             config.durability is Durability.NEVER and config.flush_messages == FOREVER == config.flush_ms
         )
-        self._syncs_each = config.effective_durability is Durability.BATCH or self.log.segment.is_synced
+        self._syncs_each = syncs_each(config, self.log.segment)
         self.thresholds = Thresholds(config, self.log)
         if self in self.shared.refused_writes:
             self.thresholds.ms = AT_ONCE
@@ -295,7 +297,7 @@ class Partition(AcknowledgedLog):
         if self.followers is not None:
             self.followers.send(batch)
             if not self._syncs_each:
-                self._sync_later(end_offset)
+                sync_later(self.shared.commit, log, self._config, self._synced)
                 return base_offset, end_offset, append_time_ms, False
         if self._syncs_each:
             self.shared.commit.request(log, self._synced)
@@ -304,7 +306,7 @@ class Partition(AcknowledgedLog):
         self.high_position = log.position
         if self._watchers:
             self.notify()
-        is_acknowledged = True if self._never_syncs else self._sync_later(end_offset)
+        is_acknowledged = self._never_syncs or sync_later(self.shared.commit, log, self._config, self._synced)
         return base_offset, end_offset, append_time_ms, is_acknowledged
 
     def _note_transactional(
@@ -345,7 +347,8 @@ class Partition(AcknowledgedLog):
     def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         """The rollover was recorded: `segment` takes the appends from now on. None: the empty one left the chain."""
         log = self.log
-        assert segment.first_offset == log.end_offset == self.high_watermark
+        assert segment.first_offset == log.end_offset == self.high_watermark, "the next segment continues the last"
+        assert segment.leader_epoch >= self.leader_epoch, "the leader epoch never goes back"
         self._end_stream()
         if sealed is None:
             log.file.close()
@@ -365,19 +368,17 @@ class Partition(AcknowledgedLog):
         self.log.has_file = log.folder.is_made and self.next_producers is None
         self.high_position, self.high_timestamp = 0, NO_TIMESTAMP
         self.read_ends = ReadEnds()
-        self._flush_offset = segment.first_offset
         self.leader_epoch = segment.leader_epoch
-        self._syncs_each = self._config.effective_durability is Durability.BATCH or segment.is_synced
+        self._syncs_each = syncs_each(self._config, segment)
         self.thresholds = Thresholds(self._config, self.log)
         self.sealed = None
         self.may_have_moved = False
-        self.is_open = True
+        self._enter(OPEN)
 
     def leave(self, why: type[KafkaError] = UnknownTopicOrPartition, *, is_deleted: bool = False) -> None:
         """Notify waiters and watchers that the partition was removed, has a new leader, or is shutting down."""
-        self._why_gone, self._is_deleted = why, is_deleted
-        self.is_open = self.takes_directly = False
-        self.is_gone = True
+        self._why_gone = why
+        self._enter(DELETED if is_deleted else GONE)
         self.shared.commit.forget(self.log)
         self.shared.refused_writes.discard(self)
         self.chain.close()
@@ -418,7 +419,7 @@ class Partition(AcknowledgedLog):
             self._first_written(now_ms)
         if self.thresholds.is_checkpoint_due(self.log):
             self.thresholds.checkpointed(self.log.position)
-            self._begin_checkpoint(now_ms)
+            begin_checkpoint(self.shared, self.log, self.producers, self._config, now_ms, self._when_synced_to)
         reason = self.thresholds.passed_twice(self.log, now_ms)
         if reason is None:
             return
@@ -433,20 +434,6 @@ class Partition(AcknowledgedLog):
             self.log.started_ms = now_ms
         self.thresholds.started(self.log)
 
-    def _begin_checkpoint(self, now_ms: int) -> None:
-        """Once the open segment is synced up to its present end, write a checkpoint of that."""
-        if self._config.effective_durability is Durability.NEVER:
-            return
+    def _when_synced_to(self, point: RecoveryPoint, then: Callable[[], None]) -> None:
         log = self.log
-        point = log.end_point()
-        log.checkpoint_position = point.position
-        snapshot = self.producers.snapshot(now_ms)
-
-        def synced(error: KafkaError | None) -> None:
-            if error is None and self.log is log:
-                blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
-                self.shared.file_thread(log.folder).start(
-                    f"a checkpoint of {self}", partial(log.write_checkpoint, blocks, point, snapshot)
-                )
-
-        self.when_synced(point.end_offset, synced)
+        self.when_synced(point.end_offset, lambda error: then() if error is None and self.log is log else None)

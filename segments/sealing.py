@@ -22,10 +22,10 @@ from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.log.producer_snapshots import up_to
 from walrusmq.segments.log.producers import Producers, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
-from walrusmq.segments.log_config import Durability
 from walrusmq.segments.lookups import batch_with_max_timestamp
 from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
+from walrusmq.segments.sync_policy import ever_syncs
 
 T = TypeVar("T")
 
@@ -56,11 +56,7 @@ async def _seal(partition: Partition) -> SealedSegment:
         partition.load()
     except KafkaStorageError as error:
         logger.error("%s is sealed without its indexes and producers: %s", partition, error)
-    if (
-        partition.config.effective_durability is not Durability.NEVER
-        or partition.acknowledgements
-        or log.segment.is_synced
-    ):
+    if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
         await _wait_for_sync(partition)
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
         log.has_final_end = True

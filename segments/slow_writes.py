@@ -77,7 +77,7 @@ class SlowWrites:
                 CALM_S,
             )
             for each in self._partitions:
-                each.takes_directly = False
+                each.queue_appends()
         self._last_slow_s = perf_counter()
 
     def is_slow(self) -> bool:

@@ -53,7 +53,7 @@ class SharedSegment:
         for follower in self._followers:
             follower.progress.add(self, position, data, end)
             if follower.progress.is_full:
-                self.partition.is_held, self.partition.takes_directly = True, False
+                self.partition.hold()
                 follower.held[self] = None
         self._stream.send_soon()
 
@@ -268,5 +268,5 @@ class Stream:
         for segment in held:
             partition = segment.partition
             if partition.followers is segment and partition.is_open and not segment.is_held:
-                partition.is_held = False
+                partition.release()
                 self._appends.resume(partition)

@@ -38,6 +38,7 @@ class OpenLog:
         "end_offset",
         "file",
         "file_error",
+        "flush_offset",
         "folder",
         "folders_to_sync",
         "has_file",
@@ -77,6 +78,8 @@ class OpenLog:
         self.synced_offset = segment.first_offset
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
+        self.flush_offset = segment.first_offset
+        """How far a sync is done or urgent. `flush.messages` counts from here."""
         self.durable_position = 0
         """How far the commit thread has synced it. `synced_position` follows when the loop hears of that."""
         self.recent: bytearray | None = None
@@ -105,7 +108,7 @@ class OpenLog:
 
     def resume(self, point: RecoveryPoint) -> None:
         """Resume at `point`, up to which the log was synced."""
-        self.end_offset = self.synced_offset = point.end_offset
+        self.end_offset = self.synced_offset = self.flush_offset = point.end_offset
         self.position = self.synced_position = self.checkpoint_position = point.position
         self.started_ms = point.started_ms
         self.indexes.max_timestamp = self.synced_max_timestamp = point.max_timestamp
@@ -122,7 +125,7 @@ class OpenLog:
         Without `fsync=batch` a crash may lose them after the deletion was recorded. A gap stays in the offsets.
         """
         if offset > self.end_offset:
-            self.end_offset = self.synced_offset = offset
+            self.end_offset = self.synced_offset = self.flush_offset = offset
 
     @property
     def lacks_file(self) -> bool:
@@ -203,6 +206,8 @@ class OpenLog:
         """Record that the log is on disk up to here, along with the names of its file and folder."""
         self.synced_offset, self.synced_position = end_offset, position
         self.synced_max_timestamp = max_timestamp
+        if end_offset > self.flush_offset:
+            self.flush_offset = end_offset
         if self.folders_to_sync:
             self.folders_to_sync = ()
             self.folder.is_durable = True

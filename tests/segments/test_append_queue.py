@@ -41,6 +41,7 @@ from walrusmq.protocol.records.batch import Producer, Record, decode_batch, enco
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.runtime.time_slicer import SLICE_S
 from walrusmq.segments import append_queue
+from walrusmq.segments.acknowledged_log import OPEN, STOPPED
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 from walrusmq.segments.partition import Appended, Partition
 from walrusmq.segments.preparation import RecordsOutOfTime
@@ -167,7 +168,7 @@ async def test_an_unexpected_exception_does_not_stop_the_queue(
     data = batch("nobody can be told of it")
     store.appends.append(partition, memoryview(data), broken, SENDER)
     kept = send(store, partition, "kept", sender=SENDER)
-    partition.is_open = True
+    partition.state = OPEN
     store.appends.resume(partition)
     assert await offset(kept) == 1
     await store.stop()
@@ -472,10 +473,10 @@ async def test_a_queue_that_has_emptied_does_not_remove_the_next_one(tmp_path: P
         partition.stop()
         later.append(send(store, partition, "d"))
 
-    partition.is_open = other.is_open = False  # so that both batches are queued
+    partition.state = other.state = STOPPED  # so that both batches are queued
     store.appends.append(partition, memoryview(batch("b")), lambda _: send(store, partition, "c"))
     store.appends.append(other, memoryview(batch("y")), during_the_next_seal)
-    partition.is_open = other.is_open = True
+    partition.state = other.state = OPEN
     await until(lambda: later)
     await roll(partition, image)
     store.appends.resume(partition)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, a_store
+from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
@@ -184,3 +185,19 @@ async def test_of_two_offers_the_one_that_was_recorded_counts_also_after_a_crash
     await node.crash()
     assert [each.producer_id for each in (await node.recovered()).producers.snapshot(0)] == [10]
     await node.store.stop()
+
+
+@pytest.mark.parametrize(
+    ("config", "interval_ms"),
+    [
+        pytest.param(LogConfig(durability=Durability.INTERVAL), 1, id="fsync.interval.ms"),
+        pytest.param(LogConfig(durability=Durability.INTERVAL, flush_ms=1), 600_000, id="flush.ms"),
+        pytest.param(LogConfig(durability=Durability.NEVER, flush_messages=2), 600_000, id="flush.messages"),
+    ],
+)
+async def test_a_follower_syncs_later_by_the_same_rules_as_its_leader(tmp_path, config, interval_ms):
+    store = a_store(tmp_path, CrashDisk(tmp_path), fsync_interval_ms=interval_ms)
+    copy = store.follow("t", KEY, OpenSegment(1, 1, 0, 0, (1, 2)), config)
+    assert await take(copy, *BATCHES[:2]) is None
+    await until(lambda: copy.log.synced_offset == 2)
+    await store.stop()

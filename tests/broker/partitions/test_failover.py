@@ -218,3 +218,14 @@ async def test_a_member_whose_copy_is_gone_doesnt_say_that_records_are_lost(
         assert await nodes.read() == {0: b"kept"}
         assert "other copies replace it" in caplog.text
         assert "put it back" not in caplog.text
+
+
+async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        copy, seen = nodes[3].store.followed.get((nodes[3].image.topics_by_name["t"].id, 0)), []
+        nodes[3].image.subscribe(lambda index, command, result: seen.append((type(command), copy.is_stopped)))
+        await nodes[1].proposer.propose(EndSession(node_id=2, incarnation=nodes[2].me.incarnation))
+        await until(lambda: EndSession in dict(seen))
+        assert dict(seen)[EndSession]

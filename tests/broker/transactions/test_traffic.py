@@ -81,7 +81,7 @@ async def test_a_parked_batch_and_a_queued_marker_follow_their_partition(
 
         second, outcomes = nodes.leader, []
         partition = second.led.get("t", 0)
-        partition.is_held, partition.takes_directly = True, False
+        partition.hold()
         marker = Marker(producer.id, producer.epoch + 1, 0, is_commit=True)
         assert second.services.transaction_traffic().markers.append(partition, marker, outcomes.append) is not None
         await roll(list(nodes.values()), "t", first.node_id)

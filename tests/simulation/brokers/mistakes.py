@@ -258,7 +258,8 @@ ONE_COPY = (
             Edit(
                 "broker.partitions.rollovers:Rollovers._roll",
                 "sealed = await seal(partition)",
-                "sealed = await seal(partition); partition.is_open = True; self._appends.resume(partition)",
+                "sealed = await seal(partition); partition.state = partition.state.OPEN; "
+                "self._appends.resume(partition)",
             ),
         ),
     ),
@@ -276,7 +277,7 @@ ONE_COPY = (
             Edit(
                 "broker.partitions.led_partitions:LedPartitions._rolled_over",
                 "self._hand_over(partition, leader, index)",
-                "partition.is_open = True; self.appends.resume(partition)",
+                "partition.state = partition.state.OPEN; self.appends.resume(partition)",
             ),
         ),
     ),

@@ -216,16 +216,16 @@ def the_leader_reboots_before_it_is_missed(scene: Scene) -> None:
 
 @scenario()
 def only_a_follower_that_was_lost_is_up(scene: Scene) -> None:
-    """It has lost nothing, but it lacks the last record. The leader returns without its records."""
+    """It has run all the time, so it is a witness. But it lacks the last record."""
     scene.produce()
     scene.hold_proposals()
-    scene.followers[0].kill()
+    scene.network.rejected.append((scene.leader.host, scene.followers[0].host))
+    scene.network.reset((scene.leader.host, scene.followers[0].host))
     scene.produce()
     scene.wait(300)
     scene.leader.kill()
     scene.followers[1].kill()
     scene.faults.holding.clear()
-    scene.restart(scene.followers[0])
     scene.until(lambda: scene.checks.partition(scene.where).sealed)
 
 

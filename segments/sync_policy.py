@@ -1,0 +1,59 @@
+"""When an open log is synced and checkpointed. A segment's leader and its followers go by the same rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from walrusmq.segments.commit import CommitThread
+from walrusmq.segments.log.checkpoint import RecoveryPoint
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
+from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.shared import StoreResources
+from walrusmq.segments.sync_rounds import SyncDone
+
+WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
+"""Calls back once the log is synced up to a point, unless that fails or the log is closed first."""
+
+
+def syncs_each(config: LogConfig, segment: OpenSegment) -> bool:
+    """Whether every batch is synced at once. A segment that opened so stays so, since a failover relies on it."""
+    return segment.is_synced or config.effective_durability is Durability.BATCH
+
+
+def ever_syncs(config: LogConfig, segment: OpenSegment) -> bool:
+    """Whether seals and checkpoints wait for a sync."""
+    return segment.is_synced or config.effective_durability is not Durability.NEVER
+
+
+def sync_later(commit: CommitThread, log: OpenLog, config: LogConfig, done: SyncDone) -> bool:
+    """After an append, unless `syncs_each`: schedule a sync. Returns False if `flush.messages` makes it urgent."""
+    if log.end_offset - log.flush_offset >= config.flush_messages:
+        log.flush_offset = log.end_offset
+        commit.request(log, done)
+        return False
+    if config.durability is Durability.INTERVAL:
+        commit.request_later(log, done)
+    if config.flush_ms != FOREVER:
+        commit.request_within(log, done, config.flush_ms)
+    return True
+
+
+def begin_checkpoint(
+    shared: StoreResources, log: OpenLog, producers: Producers, config: LogConfig, now_ms: int, when_synced: WhenSynced
+) -> None:
+    """Once the log is synced up to its present end, write a checkpoint of that."""
+    log.checkpoint_position = log.position
+    if not ever_syncs(config, log.segment):
+        return
+    point, snapshot = log.end_point(), producers.snapshot(now_ms)
+
+    def write() -> None:
+        assert log.synced_position >= point.position, "a checkpoint vouches only for synced bytes"
+        blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
+        work = partial(log.write_checkpoint, blocks, point, snapshot)
+        shared.file_thread(log.folder).start(f"a checkpoint of {log.file.path}", work)
+
+    when_synced(point, write)
