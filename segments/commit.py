@@ -13,6 +13,7 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Callable
+from enum import Enum, auto
 from queue import Empty, SimpleQueue
 
 from walrusmq.protocol.errors import KafkaError
@@ -33,9 +34,19 @@ MAX_RECENT_BYTES = 32 << 20
 FLUSH_S = 10.0
 """How long a log's file may stay unsynced because of the journal. Linux writes it back after 30 s by itself, and might
 forget a failure of that."""
+FINAL_SYNCS_AT_ONCE = 16
+"""How many ending logs a round syncs. A failover ends thousands, and new batches must not wait for them all."""
 
 
-_Handed = tuple[list[LogSync], bool]
+class _Need(Enum):
+    """Who waits for a sync."""
+
+    PRODUCER = auto()
+    SEAL = auto()
+    NOBODY = auto()
+
+
+_Handed = tuple[list[LogSync], _Need]
 
 
 class CommitThread:
@@ -96,7 +107,12 @@ class CommitThread:
         if self._is_closed:
             return OSError(errno.ESHUTDOWN, "the node is stopping")
         ended: asyncio.Future[OSError | None] = self._running_loop().create_future()
-        self._put({log: lambda sync: None if ended.done() else ended.set_result(sync.error)}, True, needs_file=True)
+
+        def done(sync: LogSync) -> None:
+            if not ended.done():
+                ended.set_result(sync.error)
+
+        self._put({log: done}, _Need.SEAL, needs_file=True)
         return await ended
 
     def forget(self, log: OpenLog) -> None:
@@ -137,17 +153,17 @@ class CommitThread:
 
     def _hand_over(self) -> None:
         requested, self._wanted = self._wanted, {}
-        self._put(requested, True, needs_file=self._is_stopping or not self.journal.is_in_use)
+        self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
 
     def _hand_over_dirty(self) -> None:
         dirty, self._dirty = self._dirty, {}
-        self._put(dirty, False, needs_file=True)
+        self._put(dirty, _Need.NOBODY, needs_file=True)
 
     def _due(self, log: OpenLog, done: SyncDone) -> None:
         del self._timers[log]
-        self._put({log: done}, False, needs_file=True)
+        self._put({log: done}, _Need.NOBODY, needs_file=True)
 
-    def _put(self, logs: dict[OpenLog, SyncDone], is_urgent: bool, *, needs_file: bool) -> None:
+    def _put(self, logs: dict[OpenLog, SyncDone], need: _Need, *, needs_file: bool) -> None:
         if self._is_closed or not logs:
             return
         if self._thread is None:
@@ -165,7 +181,7 @@ class CommitThread:
                 self._recent_bytes += len(log.recent)
             log.recent = None if sync.needs_file else bytearray()
             syncs.append(sync)
-        self._queue.put((syncs, is_urgent))
+        self._queue.put((syncs, need))
 
     def _report(self, finished: list[LogSync], journal_s: float) -> None:
         """On the loop, report the results of syncs of files, or of one sync of the journal that took `journal_s`."""
@@ -213,23 +229,27 @@ class CommitThread:
         self._plan_flush()
 
     def _run(self) -> None:
-        """The thread's main loop. Each round syncs all urgent logs and one other. The last round syncs them all."""
+        """The thread's main loop. Each round syncs all urgent logs and some others. The last one syncs them all."""
         assert self._loop is not None
+        final: deque[LogSync] = deque()
         later: deque[LogSync] = deque()
         must_end = False
         while not must_end:
-            gathered, must_end = self._gather(wait=not later)
+            gathered, must_end = self._gather(wait=not (final or later))
             while self._is_stopping and not must_end:  # the stop is still handing over its logs
                 more, must_end = self._gather(wait=True)
                 gathered += more
             urgent: list[LogSync] = []
-            for syncs, is_urgent in gathered:
-                (urgent if is_urgent else later).extend(syncs)
+            for syncs, need in gathered:
+                (urgent if need is _Need.PRODUCER else final if need is _Need.SEAL else later).extend(syncs)
             if must_end:
-                urgent = sorted([*later, *urgent], key=lambda sync: sync.end_offset)
+                urgent = sorted([*later, *final, *urgent], key=lambda sync: sync.end_offset)
+                final.clear()
                 later.clear()
             if urgent:
                 self._rounds.run(urgent)
+            if final:
+                self._rounds.run([final.popleft() for _ in range(min(len(final), FINAL_SYNCS_AT_ONCE))])
             if later:
                 self._rounds.run([later.popleft()])
         self._loop.call_soon_threadsafe(self._end)

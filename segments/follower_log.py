@@ -163,8 +163,6 @@ class FollowerLog:
         """Returns the folders that the next sync must include. Raises OSError."""
         files, log = self._shared.files, self.log
         folders = () if position else log.folder.create(log.file.path)
-        for parent in folders[1:]:  # so that the store may rely on the folder from now on
-            files.sync_folder(parent)
         fd = files.open(log.file.path, create=not position)
         try:
             if has_leftover:
@@ -172,7 +170,7 @@ class FollowerLog:
             write_exactly(files, fd, batches, position)
         finally:
             files.close(fd)
-        return folders[:1]
+        return folders
 
     def _thread_wrote(self, writing: asyncio.Future[tuple[str, ...]]) -> None:
         batches, error = self._queued.popleft(), writing.exception()

@@ -32,6 +32,7 @@ class StoredCopy(NamedTuple):
     held: Sequence[SealedSegment]
     """The sealed segments that are here, from which the producer state can be rebuilt."""
     has_lost_power: bool
+    is_offered: bool = False
 
 
 class FollowerLogs:
@@ -71,7 +72,9 @@ class FollowerLogs:
     def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredCopy, config: LogConfig) -> FollowerLog:
         """Begin a copy that this node has never written to."""
         snapshot = [] if stored.point is None else decode_snapshot(stored.point.producers)
-        return self.add(key, self._shared.make_log(stored.folder, segment), snapshot, config)
+        log = self._shared.make_log(stored.folder, segment)
+        log.has_file = bool(snapshot) and stored.is_offered  # such an offer has made the file, and synced its name
+        return self.add(key, log, snapshot, config)
 
     async def recover(
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, node_id: int
@@ -124,8 +127,11 @@ class FollowerLogs:
         if follower is None:
             return
         follower.close()
-        if follower.log.folder.is_made:
+        folder = follower.log.folder
+        if folder.is_made:
             self._note_folder(key)
+        if folder.is_made and not folder.is_durable:  # the store relies on it from now on
+            self._shared.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
 
     def tidy_up(self, folder: PartitionFolder, segment_id: int) -> None:
         """Remove what only the open segment needed, and all of its files if it stayed empty."""

@@ -255,14 +255,14 @@ def _synced_entries(log_ids: Iterable[bytes]) -> bytes:
     return b"".join(pack_entry(log_id, SYNCED, 0, 0) for log_id in log_ids)
 
 
-def in_parallel(sync: Callable[[T], None], logs: Sequence[T]) -> None:
+def in_parallel(sync: Callable[[T], None], logs: Sequence[T], per_thread: int = LOGS_PER_SYNC_THREAD) -> None:
     """Call `sync` for each log, on several threads if there are many. Raises what a call has raised."""
 
     def sync_each(some: Sequence[T]) -> None:
         for log in some:
             sync(log)
 
-    threads = min(len(logs) // LOGS_PER_SYNC_THREAD, MAX_SYNC_THREADS)
+    threads = min(len(logs) // per_thread, MAX_SYNC_THREADS)
     if threads < 2:
         sync_each(logs)
         return

@@ -29,6 +29,9 @@ class Offers:
     ) -> None:
         """Store an offer. One without producers makes no folder. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
+        offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
+        if snapshot and self._offers.get(key, [])[-1:] == [offer]:
+            return  # its closer has given up waiting, and tries again
         if snapshot or folder.is_made:
             await self._shared.file_thread(folder).run(partial(self._write, folder, segment_id, first_offset, snapshot))
         known = self._offers.get(key, [])
@@ -37,7 +40,6 @@ class Offers:
         others = [each for each in known if each.segment_id == segment_id and each.first_offset != first_offset]
         if len(others) >= MAX_OFFERS:
             raise FileExistsError(f"segment {segment_id} was offered with {MAX_OFFERS} first offsets")
-        offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
         self._offers[key] = [*others, offer]
 
     def has(self, key: PartitionKey, segment_id: int) -> bool:

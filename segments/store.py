@@ -270,8 +270,9 @@ class SegmentStore:
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
     ) -> StoredCopy:
         folder = self.own_folder(topic, *key)
-        point = self._offers.open(key, folder, segment) or self._clean_points.get(key)
-        return StoredCopy(folder, point, list(filter(self.holds, sealed)), self._has_lost_power)
+        offered = self._offers.open(key, folder, segment)
+        point, held = offered or self._clean_points.get(key), list(filter(self.holds, sealed))
+        return StoredCopy(folder, point, held, self._has_lost_power, is_offered=offered is not None)
 
     def step_down(self, partition: Partition) -> None:
         """The partition's open segment is fenced. This node is one more member of it."""

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.counters import StoreCounters
-from walrusmq.segments.journal import MAX_FILE_BYTES, Appended, Journal, in_parallel
+from walrusmq.segments.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES, Appended, Journal, in_parallel
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
 from walrusmq.segments.log.partition_folder import UNSYNCED
@@ -23,6 +23,8 @@ logger = logging.getLogger("walrusmq.segments")
 
 SHORTEST_SYNC_S = 1e-9
 """A clock may be too coarse to time a sync."""
+SLOW_SYNC_S = 0.005
+"""If a sync takes this long, it is worth starting a thread for every two files."""
 
 
 class LogSync:
@@ -63,6 +65,9 @@ class SyncRounds:
         self._counters = counters
         self._report = report
         self.journal = Journal(files, self._note_failure)
+        self._last_sync_s = 0.0
+        self._synced_folders: set[str] = set()
+        """In this round. New partitions all need their common parent."""
 
     def run(self, syncs: list[LogSync]) -> None:
         """Sync each log once, even if it was requested several times. The last request has the furthest end."""
@@ -77,7 +82,9 @@ class SyncRounds:
                     del last[log]
                 self._finish([sync for sync in syncs if sync.log not in last], seconds)
                 syncs = [sync for sync in syncs if sync.log in last]
-        in_parallel(self._sync_file, list(last.values()))
+        self._synced_folders.clear()
+        per_thread = 2 if self._last_sync_s >= SLOW_SYNC_S else LOGS_PER_SYNC_THREAD
+        in_parallel(self._sync_file, list(last.values()), per_thread)
         self.journal.release(last)
         self._finish(syncs, 0.0)
 
@@ -125,7 +132,7 @@ class SyncRounds:
         """Returns how long it took, or 0 if it failed."""
         started = self._counters.begin_sync()
         is_durable = self.journal.append(appended)
-        seconds = self._counters.end_sync(started)
+        seconds = self._last_sync_s = self._counters.end_sync(started)
         return max(seconds, SHORTEST_SYNC_S) if is_durable else 0.0
 
     def _sync_file(self, sync: LogSync) -> None:
@@ -140,7 +147,9 @@ class SyncRounds:
                 with self._opened(sync) as fd:
                     log.sync(fd)
             for folder in self.journal.folders_for(log, sync.folders):
-                self._files.sync_folder(folder)
+                if folder not in self._synced_folders:
+                    self._files.sync_folder(folder)
+                    self._synced_folders.add(folder)
         except OSError as error:
             log.sync_error = error
             self._note_failure(log)
@@ -148,7 +157,7 @@ class SyncRounds:
             logger.exception("syncing %s failed unexpectedly", log.file.path)
             log.sync_error = OSError(errno.EIO, f"{type(error).__name__}: {error}")
             self._note_failure(log)
-        sync.seconds = self._counters.end_sync(started)
+        sync.seconds = self._last_sync_s = self._counters.end_sync(started)
 
     def _note_failure(self, log: OpenLog) -> None:
         """Count a failed sync, and record it for the next start, in case this process is killed.

@@ -16,9 +16,10 @@ from walrusmq.broker.metadata.floors import offset_beyond
 from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
 from walrusmq.broker.metadata.members import confirmations, min_insync
 from walrusmq.broker.metadata.placement import next_in_ring
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.rollovers import RETRY_S
+from walrusmq.broker.partitions.rollovers import RETRY_S, WARNINGS_PER_S, Urgency
 from walrusmq.broker.partitions.seals import Seal, Seals
 from walrusmq.broker.replication.answers import Answers
 from walrusmq.broker.replication.closing import End, Members, closers, has_witness, members_of, safe_end, why_waiting
@@ -26,6 +27,9 @@ from walrusmq.broker.replication.questions import Questions
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.sealing import metadata_of
@@ -39,8 +43,8 @@ NEXT_CLOSER_S = 1.0
 OTHER_MEMBERS_S = 0.2
 """How long the other live members have to answer once a witness has. They may have more records."""
 LONGEST_RETRY_S = 2.0
-MAX_AT_ONCE = 100
-"""Partitions that were written last go first."""
+BUSY_S = 10.0
+"""A partition that was written this recently probably has a producer that waits."""
 
 
 class Failover:
@@ -48,7 +52,7 @@ class Failover:
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, led: LedPartitions, questions: Questions, answers: Answers,
-        seals: Seals,
+        seals: Seals, slots: RankedSlots,
     ) -> None:  # fmt: skip
         self._parts = parts
         self._image = parts.image
@@ -61,7 +65,11 @@ class Failover:
         self._closing: set[tuple[PartitionKey, int]] = set()
         self.unclean: set[tuple[PartitionKey, int]] = set()
         """The segments for which an operator is waiting for an unclean election."""
-        self._slots = asyncio.Semaphore(MAX_AT_ONCE)
+        self._slots = slots
+        self._warnings = LogBudget(WARNINGS_PER_S)
+        self._began_s = 0.0
+        self._closed = 0
+        """When the present failovers began, and how many of them this node has finished."""
         self._changed = asyncio.Event()
         self._is_looking = self._must_look = False
         self._progress_s = 0.0
@@ -93,15 +101,19 @@ class Failover:
                 async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
                 if me in partition.open.members and image.is_fenced(partition)
             ]
-            async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: -self._written_s(each[0]))):
+            async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: self._urgency(each[0]))):
+                if not self._closing:
+                    self._began_s, self._closed = self._parts.clock.monotonic(), 0
                 if each not in self._closing:
                     self._closing.add(each)
                     self._tasks.run(self._keep_closing(*each), "a failover")
         self._is_looking = False
 
-    def _written_s(self, key: PartitionKey) -> float:
-        follower = self._store.followed.get(key)
-        return 0.0 if follower is None else follower.written_s
+    def _urgency(self, key: PartitionKey) -> Urgency:
+        topic, follower = self._image.topics.get(key[0]), self._store.followed.get(key)
+        if topic is not None and is_internal(topic.name):
+            return Urgency.COORDINATOR
+        return Urgency.BUSY if follower is not None and perf_counter() - follower.written_s < BUSY_S else Urgency.IDLE
 
     def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
         topic = self._image.topics.get(key[0])
@@ -110,43 +122,60 @@ class Failover:
 
     async def _keep_closing(self, key: PartitionKey, segment_id: int) -> None:
         since_s, retry_s, reported = self._parts.clock.monotonic(), RETRY_S / 2, ""
+        urgency = self._urgency(key)
         try:
             while (partition := self._fenced(key, segment_id)) is not None:
                 changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
                 if pause_s <= 0:
-                    problem = await self._try_closing(key, segment_id)
+                    is_spare = self._place_in_line(key, partition) and urgency is not Urgency.COORDINATOR
+                    async with self._slots.taken(Urgency.SPARE if is_spare else urgency):
+                        problem = await self._try_closing(key, segment_id, since_s)
                     if problem and problem != reported and self._fenced(key, segment_id) is not None:
-                        name = self._image.topics[key[0]].name
-                        logger.warning(
-                            "%s-%d has lost its leader, and can't get a new one yet: %s", name, key[1], problem
-                        )
+                        self._warn(key, problem)
                         reported = problem
                     pause_s = retry_s = min(2 * retry_s, LONGEST_RETRY_S)
                 if self._fenced(key, segment_id) is not None:
                     await _wait(changed, pause_s)
         finally:
             self._closing.remove((key, segment_id))
+        if self._closed and not self._closing:
+            took_s = self._parts.clock.monotonic() - self._began_s
+            logger.info("the failover is over after %.2f s (partitions closed here: %d)", took_s, self._closed)
 
-    def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+    def _warn(self, key: PartitionKey, problem: str) -> None:
+        if self._warnings.take(self._parts.clock.monotonic()) is not None:
+            others = f" (partitions without a leader: {len(self._closing)})" if len(self._closing) > 1 else ""
+            name = self._image.topics[key[0]].name
+            logger.warning(
+                "%s-%d has lost its leader, and can't get a new one yet: %s%s", name, key[1], problem, others
+            )
+
+    def _place_in_line(self, key: PartitionKey, partition: PartitionImage) -> int | None:
+        """How many members try to close the segment before this one. None if this one shouldn't try."""
         order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
         me = self._parts.me.node_id
-        if me not in order or self._parts.lifecycle.is_stopping:
-            return LONGEST_RETRY_S
-        return max(since_s, self._progress_s) + order.index(me) * NEXT_CLOSER_S - self._parts.clock.monotonic()
+        return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
 
-    async def _try_closing(self, key: PartitionKey, segment_id: int) -> str:
+    def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+        if (place := self._place_in_line(key, partition)) is None:
+            return LONGEST_RETRY_S
+        return max(since_s, self._progress_s) + place * NEXT_CLOSER_S - self._parts.clock.monotonic()
+
+    async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
         """Returns what went wrong, if that is worth saying."""
-        async with self._slots:
-            partition = self._fenced(key, segment_id)
-            if partition is None or not self._image.is_live(self._parts.me.node_id):
-                return ""
-            try:
-                await self._close(key, partition)
-            except StaleIncarnation:  # a member has restarted, so all must be asked again
-                return ""
-            except (KafkaError, TransportError, OSError) as error:
-                return str(error)
+        partition = self._fenced(key, segment_id)
+        if partition is None or not self._image.is_live(self._parts.me.node_id):
+            return ""
+        if self._until_my_turn_s(key, partition, since_s) > 0:  # the member before it has got going meanwhile
+            return ""
+        try:
+            await self._close(key, partition)
+        except StaleIncarnation:  # a member has restarted, so all must be asked again
+            return ""
+        except (KafkaError, TransportError, OSError) as error:
+            return str(error)
         self._parts.metrics.count_rollover("leader_lost")
+        self._closed += 1
         return ""
 
     async def _close(self, key: PartitionKey, partition: PartitionImage) -> None:

@@ -8,9 +8,10 @@ from collections.abc import Set
 
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import is_draining, min_insync, possible_copies, wanted_members
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.partitions.rollovers import Rollovers, Urgency
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import SharedSegment
 from walrusmq.runtime.tasks import Tasks
@@ -117,7 +118,8 @@ class MemberChanges:
         known: dict[object, tuple[Change | None, bool]] = {}
         """Thousands of partitions share a few placements."""
         applied_index = image.applied_index
-        async for topic, index, partition in parts.slicer.each(list(image.partitions_led_by(parts.me.node_id))):
+        led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda each: not is_internal(each[0].name))
+        async for topic, index, partition in parts.slicer.each(led):
             if not image.is_live(parts.me.node_id) or parts.lifecycle.is_stopping:
                 return
             if partition.open.leader != parts.me.node_id or topic.id not in image.topics or image.is_fenced(partition):
@@ -144,7 +146,9 @@ class MemberChanges:
                 begun.append(rollover)
             if len(begun) >= ROLLOVERS_AT_ONCE:
                 await asyncio.wait(begun, timeout=PATIENCE_S)
-                begun.clear()
+                # a partition that waits in line takes no records, and couldn't move up when a producer comes
+                async with self._rollovers.slots.taken(Urgency.IDLE):
+                    begun.clear()
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
         """The change that is due, and whether one may be due later."""

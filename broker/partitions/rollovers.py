@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from enum import IntEnum
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -19,6 +20,8 @@ from walrusmq.broker.metadata.transaction_facts import command_aborts, command_t
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.sealing import SegmentGone, seal
 
@@ -42,6 +45,20 @@ MAX_STALE_TRIES = 3
 OFFER_TIMEOUT_MS = 500
 #: The rollover reasons that rotate the leader. For other reasons, the leader stays.
 ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
+#: How many segments a node closes at once. More would only queue at the disks, in front of the urgent ones.
+CLOSES_AT_ONCE = 64
+#: When a node fails, thousands of partitions may have the same problem.
+WARNINGS_PER_S = 5
+
+
+class Urgency(IntEnum):
+    """The order in which segments are closed when many wait."""
+
+    COORDINATOR = 0
+    BUSY = 1
+    IDLE = 2
+    SPARE = 3
+    """Another node is probably closing it."""
 
 
 class SharedSeals(Protocol):
@@ -76,6 +93,9 @@ class Rollovers:
         self._send_request = send_request
         self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
         self._is_finishing = False
+        self.slots = RankedSlots(CLOSES_AT_ONCE)
+        """Each try at closing a segment holds one, also in a failover."""
+        self._warnings = LogBudget(WARNINGS_PER_S)
 
     def begin(self, partition: Partition, reason: str, next_leader: int | None = None) -> asyncio.Task[None]:
         """Seal the partition's open segment, unless that is under way; ``reason`` is one of RolloverReason's.
@@ -110,24 +130,29 @@ class Rollovers:
                 task.cancel()
 
     async def _roll(self, partition: Partition, reason: str, requested: int | None) -> None:
-        try:
-            sealed = await seal(partition)
-        except SegmentGone:
-            return
-        if partition.log.is_rewound:  # a failed sync lost records that consumers may have seen, so they must be told
-            reason = "recovery"
+        segment_id, urgency = partition.log.segment.id, _urgency(partition, reason)
         has_failed, stale_tries = False, 0
-        while self._is_wanted(partition, sealed.id):
+        while self._is_wanted(partition, segment_id):
             try:
-                await self._record(partition, sealed, reason, requested)
+                async with self.slots.taken(urgency):
+                    if not self._is_wanted(partition, segment_id):
+                        return
+                    sealed = await seal(partition)
+                    if partition.log.is_rewound:  # consumers may have seen what a failed sync has lost
+                        reason = "recovery"
+                    if not self._is_wanted(partition, segment_id):
+                        return
+                    await self._record(partition, sealed, reason, requested)
+            except SegmentGone:
+                return
             except KafkaError as error:
-                if not self._is_wanted(partition, sealed.id):
+                if not self._is_wanted(partition, segment_id):
                     return
                 if isinstance(error, StaleIncarnation) and (stale_tries := stale_tries + 1) <= MAX_STALE_TRIES:
                     continue  # a node that it names has just died or restarted
                 if not has_failed:
                     has_failed = True
-                    self._report_failure(partition, sealed, error)
+                    self._report_failure(partition, error)
                 if self._is_finishing:
                     return
                 await asyncio.sleep(RETRY_S)
@@ -148,17 +173,14 @@ class Rollovers:
         command = rollover_command(self._me, partition.topic_id, partition.index, sealed, still_open, why, leader)
         await propose_rollover(self._proposer, command, partition)
 
-    def _report_failure(self, partition: Partition, sealed: SealedSegment, error: KafkaError) -> None:
+    def _report_failure(self, partition: Partition, error: KafkaError) -> None:
         """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
-        logger.warning(
-            "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't be "
-            "recorded (%s); retrying every %d ms",
-            partition,
-            sealed.id,
-            sealed.end_offset,
-            error,
-            RETRY_S * 1000,
-        )
+        if (others := self._warnings.take(asyncio.get_running_loop().time())) is not None:
+            logger.warning(
+                "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't "
+                "be recorded (%s); retrying every %d ms%s",
+                partition, partition.log.segment.id, partition.log.end_offset, error, RETRY_S * 1000, others,
+            )  # fmt: skip
         why = f"{partition} can't open its next segment: {error}"
         if isinstance(error, NotEnoughReplicas):
             partition.give_up_waiting(NotEnoughReplicasAfterAppend(why))
@@ -204,6 +226,13 @@ class Rollovers:
                     return node_id
                 logger.info("node %d won't lead the next segment of %s: %s", node_id, partition, response.error_message)
         return self._me.node_id
+
+
+def _urgency(partition: Partition, reason: str) -> Urgency:
+    if partition.config.is_reserved:
+        return Urgency.COORDINATOR
+    is_busy = reason in ("entries", "bytes") or partition.high_watermark < partition.log.end_offset
+    return Urgency.BUSY if is_busy else Urgency.IDLE
 
 
 async def propose_rollover(proposer: Proposer, command: RolloverSegment, partition: Partition | None) -> None:

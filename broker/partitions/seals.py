@@ -164,7 +164,8 @@ class Seals:
                 return members, answers[leader].is_synced if leader in answers else is_synced
             answers |= await self._ask(seal, Step.OFFER, unasked)
             if leader != me and leader in answers and not answers[leader].may_lead:
-                logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
+                if leader not in self._rejoins.resting(self._parts.clock.monotonic()):
+                    logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
                 self._rest(leader)
 
     def _next_leader(self, seal: Seal, answers: Mapping[int, Answer]) -> int:

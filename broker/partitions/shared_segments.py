@@ -66,7 +66,7 @@ class SharedSegments:
         self._answers = Answers(parts, store, CopyReads(store, cluster.request), led.log_config, has_opened)
         questions = Questions(parts, cluster.request, self._answers, lambda: self.stream.max_lag_ms)
         self.seals = Seals(parts, questions, self._rejoins)
-        self.failover = Failover(parts, store, led, questions, self._answers, self.seals)
+        self.failover = Failover(parts, store, led, questions, self._answers, self.seals, rollovers.slots)
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
         cluster.streamed = self._followers.streamed
         store.followed.report_loss = cluster.report_loss

@@ -55,14 +55,20 @@ class Answers:
         self._reads = reads
         self._log_config = log_config
         self._has_opened = has_opened
+        self._steps = SharedWork()
         self._pulls = SharedWork()
 
     async def stop(self) -> None:
         """Cancel the work in progress."""
+        await self._steps.end()
         await self._pulls.end()
 
     async def answer_all(self, request: CloseSegmentsRequest, peer: Peer) -> CloseSegmentsResponse:
-        """Answer what can be done in time. Longer work goes on, and the next question joins it."""
+        """See `answer_in_time`."""
+        return await self.answer_in_time(request, peer.node_id)
+
+    async def answer_in_time(self, request: CloseSegmentsRequest, closer: int) -> CloseSegmentsResponse:
+        """Answer what can be done in time. Longer work goes on, and a repeated question joins it. Raises KafkaError."""
         if not 0 < len(request.questions) <= MAX_QUESTIONS:
             raise InvalidRequest(f"a request has 1 to {MAX_QUESTIONS} questions, not {len(request.questions)}")
         loop, image = asyncio.get_running_loop(), self._image
@@ -73,13 +79,18 @@ class Answers:
                 await self._parts.proposer.log.wait_until(lambda: image.applied_index >= request.applied_index, None)
         except TimeoutError:
             raise RequestTimedOut("it is starting, or behind with the metadata log") from None
-        tasks = [loop.create_task(self.answer(question, peer.node_id)) for question in request.questions]
-        try:
-            await asyncio.wait(tasks, timeout=until_s - loop.time())
-            return CloseSegmentsResponse(answers=[task.result() if task.done() else _UNFINISHED for task in tasks])
-        finally:
-            for task in tasks:
-                task.cancel()
+        progress = self._store.shared.disk_progress
+        tasks = [self._begin(question, closer) for question in request.questions]
+        await asyncio.wait(tasks, timeout=until_s - loop.time())
+        return CloseSegmentsResponse(
+            answers=[task.result() if task.done() and not task.cancelled() else _UNFINISHED for task in tasks],
+            has_advanced=self._store.shared.disk_progress > progress,
+        )
+
+    def _begin(self, question: Question, closer: int) -> asyncio.Task[Answer]:
+        segment = LogName(question.topic_id, question.partition, question.segment_id)
+        work = question.step, question.size_bytes, question.next_first_offset, bytes(question.producers)
+        return self._steps.task((segment, closer, work), partial(self.answer, question, closer))
 
     async def answer(self, question: Question, closer: int) -> Answer:
         """Do one step for the node that closes the segment."""

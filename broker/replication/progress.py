@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -94,6 +95,12 @@ class Progress(Generic[Segment, Mark]):
     def lag_s(self, now_s: float) -> float:
         """How long the oldest unanswered frame has been under way."""
         return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
+
+    def excuse(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
+        """Restart the clock of each frame that the leader hasn't stored yet itself: slow disks often come together."""
+        for frame in self._in_flight:
+            if any(is_pending(run.segment, run.end) for run in frame.runs):
+                frame.sent_s = now_s
 
     def give_up(self) -> list[Segment]:
         """Forget all that isn't acknowledged, and return the segments that it belongs to."""

@@ -10,7 +10,7 @@ from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.answers import LONGEST_MS, Answers
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.close_segments import (
     Answer,
     CloseSegmentsRequest,
@@ -22,11 +22,15 @@ from walrusmq.runtime.batcher import Batcher
 MAX_QUESTIONS = 50
 """The limit for one request. Each may carry the state of thousands of producers."""
 TRAVEL_MS = 100
-"""How much longer than its receiver the sender waits."""
+"""What the network may add to the time that a follower has."""
+REPORTS = 4
+"""How often a busy node reports its progress in that time."""
+ASK_AGAIN_S = 0.005
+"""A node that is stopping answers at once that it isn't done."""
 
 
 class Questions:
-    """Used on the event loop."""
+    """Waits for an answer as long as the node makes progress, so a long queue at its disk is no failure."""
 
     def __init__(
         self, parts: NodeParts, send_request: SendRequest, answers: Answers, max_lag_ms: Callable[[], int]
@@ -38,32 +42,50 @@ class Questions:
         self._max_lag_ms = max_lag_ms
         self._batchers: dict[tuple[int, int], Batcher[Question, Answer]] = {}
         """By node and step, so that a slow step doesn't hold up a quick one."""
+        self._advanced_s: dict[int, float] = {}
+        """When each node last reported that its disk gets work done."""
 
     async def ask(self, node_id: int, question: Question) -> Answer:
-        """Ask any node, even this one. If it doesn't answer within the time that a follower has, that is the error."""
-        key = node_id, question.step
+        """Ask any node, even this one. If it makes no progress for the time that a follower has, that is the error."""
+        key, loop = (node_id, question.step), asyncio.get_running_loop()
         if key not in self._batchers:
             self._batchers[key] = Batcher(partial(self._send, node_id), MAX_QUESTIONS)
-        try:
-            async with asyncio.timeout((self._timeout_ms + TRAVEL_MS) / 1000):
-                if node_id == self._me.node_id:
-                    return await self._answers.answer(question, node_id)
-                return await self._batchers[key].call(question)
-        except TimeoutError:
-            return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
-        except TransportError as error:
-            return Answer(error_code=ErrorCode.BROKER_NOT_AVAILABLE, error_message=str(error))
+        asked_s = loop.time()
+        while loop.time() < (until_s := self._deadline_s(node_id, asked_s)):
+            try:
+                async with asyncio.timeout_at(until_s):
+                    answer = await self._batchers[key].call(question)
+            except TimeoutError:
+                continue  # the deadline may have moved
+            except TransportError as error:
+                return Answer(error_code=ErrorCode.BROKER_NOT_AVAILABLE, error_message=str(error))
+            if answer.error_code != ErrorCode.REQUEST_TIMED_OUT:
+                return answer
+            await asyncio.sleep(ASK_AGAIN_S)
+        return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
+
+    def _deadline_s(self, node_id: int, asked_s: float) -> float:
+        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s))
+        return min(since_s + self._patience_ms / 1000, asked_s + LONGEST_MS / 1000)
 
     @property
-    def _timeout_ms(self) -> int:
-        return min(self._max_lag_ms(), LONGEST_MS)
+    def _patience_ms(self) -> int:
+        return min(self._max_lag_ms(), LONGEST_MS) + TRAVEL_MS
 
     async def _send(self, node_id: int, questions: list[Question]) -> list[Answer]:
-        timeout_ms = self._timeout_ms
         request = CloseSegmentsRequest(
-            applied_index=self._image.applied_index, timeout_ms=timeout_ms, questions=questions
+            applied_index=self._image.applied_index, timeout_ms=self._patience_ms // REPORTS, questions=questions
         )
-        response: CloseSegmentsResponse = await self._send_request(node_id, request, timeout_ms + TRAVEL_MS)
+        response: CloseSegmentsResponse
+        try:
+            if node_id == self._me.node_id:
+                response = await self._answers.answer_in_time(request, node_id)
+            else:
+                response = await self._send_request(node_id, request, self._patience_ms)
+        except KafkaError as error:
+            response = CloseSegmentsResponse(error_code=error.code, error_message=str(error))
         if response.error_code:
             return [Answer(error_code=response.error_code, error_message=response.error_message)] * len(questions)
+        if response.has_advanced:
+            self._advanced_s[node_id] = asyncio.get_running_loop().time()
         return response.answers

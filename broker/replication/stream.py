@@ -1,8 +1,8 @@
 """The leader's end of the stream: it sends each follower the batches of all their shared segments.
 
 The batches of one turn of the event loop share a frame. A follower is lost for a segment if it refuses bytes, if its
-connection is down while bytes wait, or if it lags by ``replica.lag.time.max.ms``. It still counts for the high
-watermark, which therefore stands still until the segment is sealed.
+connection is down while bytes wait, or if it lags behind the leader's own disk by ``replica.lag.time.max.ms``. It still
+counts for the high watermark, which therefore stands still until the segment is sealed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.progress import Frame, Progress
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.segments.acknowledged_log import Mark
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.partition import Partition
@@ -28,6 +29,7 @@ CHECK_S = 0.05
 CONNECT_GRACE_S = 0.1
 """How long bytes wait for a connection, which may be on its way to a node that has just started."""
 SHORTEST_LAG_MS = 100
+WARNINGS_PER_S = 5
 
 
 class SharedSegment:
@@ -89,6 +91,10 @@ class SharedSegment:
         if all(self._acknowledged[follower.node_id][0] >= self.log.end_offset for follower in self._followers):
             waiting.set_result(None)
 
+    def awaits_sync(self, end: Mark) -> bool:
+        """Whether the leader itself has yet to sync the log up to here."""
+        return bool(self._followers) and self.log.segment.is_synced and self.log.synced_offset < end[0]
+
     @property
     def is_held(self) -> bool:
         """Whether one of its followers is far behind."""
@@ -139,6 +145,7 @@ class Stream:
         self._loop = asyncio.get_running_loop()
         self._is_due = False
         self._timer: asyncio.TimerHandle | None = None
+        self._warnings = LogBudget(WARNINGS_PER_S)
         self._awake_s = 0.0
         """A clock that runs only while bytes wait and this node isn't paused."""
 
@@ -241,6 +248,7 @@ class Stream:
         self._awake_s += min(self._loop.time() - since_s, 2 * CHECK_S)
         for follower in list(self._followers.values()):
             self._send_to(follower)
+            follower.progress.excuse(self._awake_s, SharedSegment.awaits_sync)
             if follower.unconnected_s is not None and self._awake_s - follower.unconnected_s >= CONNECT_GRACE_S:
                 self._give_up(follower, "there is no connection to it")
             elif follower.progress.lag_s(self._awake_s) * 1000 >= self.max_lag_ms:
@@ -255,9 +263,9 @@ class Stream:
 
     def _lose(self, follower: Follower, segments: list[SharedSegment], why: str) -> None:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
-        if lost:
+        if lost and (others := self._warnings.take(self._loop.time())) is not None:
             named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"
-            logger.warning("node %d no longer follows %s: %s", follower.node_id, named, why)
+            logger.warning("node %d no longer follows %s: %s%s", follower.node_id, named, why, others)
         for partition in lost:
             self._on_lost(partition, follower.node_id)
 

@@ -73,6 +73,10 @@ class PartitionFolder:
     def sync(self) -> None:
         """Put the names of its files on disk, and its own. Raises OSError."""
         self._files.sync_folder(self.path)
+        self.sync_name()
+
+    def sync_name(self) -> None:
+        """Put its own name on disk. Raises OSError."""
         self._files.sync_folder(self._parent)
 
     def set_aside_unknown(self, segment_id: int, generation: int) -> None:

@@ -3,8 +3,8 @@
 - Time: the ``clock``, and cheap ``waits`` with deadlines. Long work yields to the event loop in the ``time_slicer``.
 - Work that nobody waits for: ``tasks`` on the event loop, and ``background`` threads. A ``loop_thread`` runs a loop for
   code that blocks. ``lifecycle`` says whether a node is serving, stopping or has failed. A ``batcher`` lets many
-  callers share a request, and a ``work_queue`` works through items a few at a time. A ``throttle`` limits
-  bytes per second.
+  callers share a request, and a ``work_queue`` works through items a few at a time. ``ranked_slots`` let urgent
+  tasks go first, and a ``throttle`` limits bytes per second.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
   Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.

@@ -73,12 +73,15 @@ class SharedWork:
 
     async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
+        return await asyncio.shield(self.task(of, work))
+
+    def task(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+        """The run in progress, or a new one. The caller must not cancel it."""
         task = self._in_flight.get(of)
         if task is None or task.done():  # it stays listed for one more turn of the loop
-            task = self._in_flight[of] = asyncio.get_running_loop().create_task(work(), name=str(of))
+            task = self._in_flight[of] = asyncio.get_running_loop().create_task(work())
             task.add_done_callback(lambda done: self._ended(of, done))
-        outcome: T = await asyncio.shield(task)
-        return outcome
+        return task
 
     async def end(self) -> None:
         """Cancel all runs, and wait for them."""

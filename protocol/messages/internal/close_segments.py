@@ -54,8 +54,9 @@ class CloseSegmentsRequest:
 
 @message(api_key=10023, kind="response", versions="0", flexible="0+")
 class CloseSegmentsResponse:
-    """An answer for each question."""
+    """An answer for each question. ``has_advanced`` says whether the node's disk has finished any work meanwhile."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     answers: list[Answer] = field(Array(Answer), "0+")
+    has_advanced: bool = field(Bool, "0+", tag=0)

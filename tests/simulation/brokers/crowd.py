@@ -18,6 +18,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records import batch
+from walrusmq.segments.shared import FILE_THREADS
 
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
@@ -95,7 +96,7 @@ class Crowd(Client):
 def crowded_turmoil(world: BrokerWorld) -> None:
     """All partitions must take records while the node is away, in about the time that the disks need for the work."""
     plan, chance, crowd = world.plan, world.random("crowd's fault"), Crowd(world)
-    limit_us = SLACK_US + plan.crowd * SYNCS_FOR_EACH * plan.sync_us // plan.sync_lanes
+    limit_us = SLACK_US + plan.crowd * SYNCS_FOR_EACH * plan.sync_us // min(plan.sync_lanes, FILE_THREADS)
 
     def finish(work: asyncio.Task[None]) -> None:
         until_us = world.events.now_us + limit_us

@@ -81,7 +81,7 @@ OPEN_SEGMENTS = (
         scenarios.a_witness_lags_behind_the_fence,
         checks.KEEPS_OFFSET,
         (
-            Edit(f"{ANSWERS}.answer_all", "image.applied_index >= request.applied_index", "True"),
+            Edit(f"{ANSWERS}.answer_in_time", "image.applied_index >= request.applied_index", "True"),
             Edit(f"{ANSWERS}.stopped_copy", "self._image.is_fenced(partition)", "True"),
             Edit(
                 f"{ANSWERS}.stopped_copy", "follower.stop()", "follower.is_stopped = self._image.is_fenced(partition)"

@@ -134,7 +134,9 @@ class Executor:
         return future
 
     def map(self, work: Callable[[Any], Any], things: Iterable[Any]) -> list[Any]:
-        """Only threads call this."""
+        """On an event loop, calls take no time, so it does the work itself."""
+        if not on_thread():
+            return [work(each) for each in things]
         futures, ended = [self.submit(work, each) for each in things], Queue()
         for future in futures:
             future.add_done_callback(ended.put)
