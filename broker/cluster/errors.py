@@ -43,6 +43,12 @@ class FeatureLevelTooLow(Exception):
         )
 
 
+class DuplicateBrokerRegistration(KafkaError):
+    """Another process is live under the node's id."""
+
+    code = ErrorCode.DUPLICATE_BROKER_REGISTRATION
+
+
 class LastVoter(KafkaError):
     """The node is the only voter."""
 

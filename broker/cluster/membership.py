@@ -7,7 +7,8 @@ a node that can't find a controller for a while asks the others whether it is st
 no; until then the node's vote may be needed.
 
 That request also carries the node's address. So a node also sends it when the log has an outdated address for it. If
-all nodes have moved, they find each other through the ``join`` setting.
+all nodes have moved, they find each other through the ``join`` setting. If another process still runs under the node's
+id, this one was started from a copy of its folder, and exits.
 """
 
 from __future__ import annotations
@@ -165,6 +166,7 @@ class Membership:
         self._settings = parts.settings
         self._image = parts.image
         self._proposer = parts.proposer
+        self._lifecycle = parts.lifecycle
         self._transport = transport
         self._request = request
         self._admit = admit
@@ -190,7 +192,7 @@ class Membership:
             self._withdraw()
 
     async def watch(self) -> None:
-        """Run until a controller says that this node isn't a member."""
+        """Run until a controller says that this node isn't a member, or its id is live elsewhere."""
         leaderless, wait = 0, 1
         for look in count(1):
             await asyncio.sleep(CHECK_EVERY_S)
@@ -200,12 +202,18 @@ class Membership:
                 if look % CHECKS_PER_GREETING == 0:
                     await self._greet_seeds()
             is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
-            has_moved = not leaderless and not self._proposer.log.is_alone and self.is_elsewhere
+            has_moved = (look == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
             if not (self.is_removed or is_due or has_moved):
                 continue
             wait = min(wait + 1, MAX_CHECKS_BETWEEN)
-            if await self._is_no_member():
-                self._expelled()
+            try:
+                if await self._is_no_member():
+                    self._expelled()
+                    return
+            except JoinRefused as refusal:
+                if self._lifecycle.is_serving:
+                    logger.error("%s", refusal)
+                self._lifecycle.fail(refusal)
                 return
 
     async def _greet_seeds(self) -> None:
@@ -222,7 +230,10 @@ class Membership:
                 logger.debug("telling %s where this node is: %s", seed, error)
 
     async def _is_no_member(self) -> bool:
-        """Ask a controller whether this node was removed. If it wasn't, the controller learns its address."""
+        """Ask a controller whether this node was removed. If it wasn't, the controller learns its address.
+
+        Raises JoinRefused if another process is live under this node's id.
+        """
         seeds = [Address(seed.host, seed.port) for seed in self._settings.join or ()]
         to_ask: list[Address | None] = [None, *self._transport.addresses, *seeds]
         asked: set[Address | None] = set()
@@ -238,6 +249,8 @@ class Membership:
                 continue
             if response.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED:
                 return True
+            if response.error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION:
+                raise JoinRefused(response.error_message)
             if response.error_code == ErrorCode.NONE:
                 self._introduce(members_in(response))
                 return False

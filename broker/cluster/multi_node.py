@@ -12,6 +12,7 @@ from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.crashes import Crashes
+from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.heartbeats import Heartbeats
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
@@ -28,7 +29,7 @@ from walrusmq.broker.metadata.forwarded_commands import check_forwarded
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
-from walrusmq.consensus.transport.errors import ResponseTimedOut
+from walrusmq.consensus.transport.errors import ResponseTimedOut, TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal import LAST_VERSION, Purpose
@@ -47,6 +48,8 @@ logger = logging.getLogger("walrusmq.cluster")
 
 PROMOTION_WAIT_S = 1.0
 """How long startup waits for a voter change, which needs a sync on each voter."""
+STILL_ANSWERS_MS = 1_500
+"""How long a member's old process has to prove that it runs. The new one waits a little longer for the outcome."""
 
 
 class MultiNode:
@@ -198,11 +201,34 @@ class MultiNode:
         if request.cluster_id is not None and request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't change the address of node {request.node_id}")
         log = self._proposer.log
+        if request.cluster_id is not None:
+            await self._check_not_live_elsewhere(request, peer)
         if Address(request.host, request.port).is_possible and log.is_alone and log.core.may_serve:
             # the first peer will be given this node's address, so the log must have it by then
             self.peers.find_own_address([(request.host, request.port)])
             await self.admission.admit(self.peers.own_request())
         return await self.admission.admit(request)
+
+    async def _check_not_live_elsewhere(self, request: JoinClusterRequest, peer: Peer) -> None:
+        """A member may move, unless its old process still answers. Any node checks that, as it may be the controller's.
+
+        Raises DuplicateBrokerRegistration.
+        """
+        known, transport = self._proposer.log.core.configuration.member(request.node_id), self.peers.transport
+        if known is None or (known.host, known.port) == (request.host, request.port):
+            return
+        if transport.start_id_of(known.node_id) in (None, peer.start_id):
+            return
+        try:
+            await transport.request(known.node_id, AwaitAppliedRequest(index=0, timeout_ms=0), STILL_ANSWERS_MS)
+        except TransportError as error:
+            logger.debug("node %d has moved, and its old process doesn't answer: %s", known.node_id, error)
+            return
+        raise DuplicateBrokerRegistration(
+            f"node {known.node_id} is already running at {Address(known.host, known.port)}, so this data folder is a "
+            "copy of its folder. Stop that node first if this one is to replace it. To try a backup, start it where it "
+            "can't reach the cluster"
+        )
 
     def _check(self, command: bytes) -> None:
         """Only a controller that has caught up may refuse a command: an old image has an old feature level."""

@@ -174,6 +174,11 @@ class Transport:
         """Whether the node is connected now."""
         return self._connection(node_id, purpose) is not None
 
+    def start_id_of(self, node_id: int) -> bytes | None:
+        """Which process this one is connected to under that node id, if any."""
+        connection = self._connection(node_id, Purpose.CONTROL)
+        return None if connection is None else connection.greeted.result().start_id
+
     @property
     def peers_up(self) -> list[int]:
         """The connected nodes."""

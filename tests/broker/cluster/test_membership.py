@@ -31,6 +31,7 @@ class FakeNode:
     def __init__(self, *seeds: Address) -> None:
         self.node_id = 3
         self.me = self.settings = self.image = self.proposer = self.log = self.core = self.configuration = self
+        self.lifecycle = self
         self.join = seeds
         self.removed_nodes: set[int] = set()
         self.leader = NOBODY
