@@ -19,6 +19,7 @@ from walrusmq.broker.cluster.leaving import LeavingMarks, counted, held_by, lost
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, NEVER_REGISTERED, RemoveNode, UnregisterNode
+from walrusmq.broker.metadata.feature_levels import raise_level_past_dead_nodes
 from walrusmq.broker.metadata.image import ClusterImage, NodeInUse, NodeNotRegistered, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.errors import NoController
@@ -213,20 +214,27 @@ class Removal:
 
     async def _check_dead(self, request: RemoveNodeRequest) -> str:
         """What will be lost. Raises NodeInUse if that wasn't asked for, DecommissionInProgress if it is too early."""
-        node_id, can_give_up = request.node_id, self._image.feature_level >= COPIES_LEVEL
-        lost = await self._slicer.run(lost_with(self._image, node_id))
+        node_id, image = request.node_id, self._image
+        lost = await self._slicer.run(lost_with(image, node_id))
         if not lost:
             return ""
+        can_give_up = image.feature_level >= COPIES_LEVEL
+        outdated = [node.id for node in image.live_nodes if node.highest_feature_level < COPIES_LEVEL]
+        if request.loses_records and not can_give_up and not outdated:
+            await raise_level_past_dead_nodes(image, self._proposer)
+            raise DecommissionInProgress(f"the upgrade is finished without node {node_id}")
         if request.loses_records and can_give_up:
             if not self._has_no_lease(node_id):  # it may only look dead, and still acknowledge records
                 raise DecommissionInProgress(f"waiting until the lease of node {node_id} has ended")
             return lost
         if request.replaced_incarnation and can_give_up:
             await self._marks.keep(node_id)  # so that its other segments are repaired now
-        command = f"`walrusmq node remove {node_id} --lose-records`"
+        way_out = f"give them up with `walrusmq node remove {node_id} --lose-records`"
+        if outdated:
+            way_out = f"upgrade node {', '.join(map(str, outdated))}, without feature.level.max, and then {way_out}"
         raise NodeInUse(
             f"node {node_id} holds the only copy of {lost}. The records would be lost: start the node, so that it can "
-            f"hand them over, or {f'give them up with {command}' if can_give_up else 'delete these topics'}"
+            f"hand them over, or {way_out}"
         )
 
     async def _check_live(self, node_id: int) -> None:

@@ -6,7 +6,15 @@ import asyncio
 import logging
 from typing import Any
 
-from walrusmq.broker.metadata.commands import FEATURE_LEVEL, RegisterNode, RemoveNode, SetFeatureLevel, UnregisterNode
+from walrusmq.broker.metadata.commands import (
+    FEATURE_LEVEL,
+    CommandListener,
+    EndSession,
+    RegisterNode,
+    RemoveNode,
+    SetFeatureLevel,
+    UnregisterNode,
+)
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.protocol.errors import KafkaError
@@ -20,6 +28,27 @@ RETRY_S = 1.0
 def highest_level(held_at: int | None) -> int:
     """The highest level with which a node registers, given its ``feature.level.max``."""
     return FEATURE_LEVEL if held_at is None else min(held_at, FEATURE_LEVEL)
+
+
+async def raise_level_past_dead_nodes(image: ClusterImage, proposer: Proposer) -> None:
+    """Raise the level to that of the live nodes. A dead one must be upgraded before it returns. Raises KafkaError.
+
+    A low level has no command for this. So each dead node is registered with the higher level, and declared dead again.
+    """
+    level = min([FEATURE_LEVEL, *(node.highest_feature_level for node in image.live_nodes)])
+    for node_id in list(image.nodes):
+        node = image.nodes.get(node_id)
+        if node is None or node.is_live or node.highest_feature_level >= level:
+            continue
+        listeners = [CommandListener(name=name, host=host, port=port) for name, (host, port) in node.listeners.items()]
+        incarnation = await proposer.propose(
+            RegisterNode(
+                node_id=node_id, rack=node.rack, listeners=listeners, software_version=node.software_version,
+                highest_feature_level=level,
+            )
+        )  # fmt: skip
+        await proposer.propose(EndSession(node_id=node_id, incarnation=incarnation))
+    await proposer.propose(SetFeatureLevel(level=level))
 
 
 class FeatureLevels:
