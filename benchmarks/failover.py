@@ -6,25 +6,31 @@ of any one partition.
 
 librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So there the figure is
 the time until other nodes take records for all of its partitions.
+
+The second table has large failovers. All partitions are busy, a node that isn't the controller is killed, and the
+figure is the time until each partition has taken a record that was sent afterwards.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import contextlib
 import signal
 import socket
 import statistics
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.cimpl import NewTopic
 
-from benchmarks.local_cluster import NODES, LocalNode, local_cluster
+from benchmarks.apache_kafka import KafkaUnavailable
+from benchmarks.kafka_cluster import kafka_cluster
+from benchmarks.local_cluster import NODES, LocalNode, describe_quorum, local_cluster
 from benchmarks.one_in_flight import Request
 from benchmarks.report import machine
 from benchmarks.requests import produce_one
@@ -38,6 +44,16 @@ RECORDS_PER_S = 2000
 SHORTEST_TURN_S = 0.005
 CALM_S = 1.0
 """How long all partitions take records before the fault, and again after it."""
+LARGE = "a large failover"
+LARGE_PARTITIONS = 3000
+LARGE_PATIENCE_S = 240.0
+LARGE_TURN_S = 1.0
+"""How often each partition of a large failover gets a record."""
+WARM_UP_TURNS = 10
+MAX_BACKLOG_TURNS = 20
+"""librdkafka queues at most 100,000 records."""
+
+Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
 
 
 class Writer:
@@ -57,6 +73,18 @@ class Writer:
             acknowledged = partial(self._acknowledged, partition, time.monotonic())
             self._producer.produce(TOPIC, b"x" * 100, partition=partition, on_delivery=acknowledged)
         self._producer.poll(0)
+
+    def wait_for(self, sent_s: float, turn_s: float) -> None:
+        """Write once a turn, until each partition has acknowledged a record that was sent from ``sent_s`` on."""
+        due_s = time.monotonic()
+        while min(self.last_sent_s.values()) < sent_s:
+            if time.monotonic() > sent_s + LARGE_PATIENCE_S:
+                raise RuntimeError("some partition takes no records")
+            if time.monotonic() >= due_s and len(self._producer) < MAX_BACKLOG_TURNS * len(self.last_sent_s):
+                due_s = time.monotonic() + turn_s
+                self.write()
+            time.sleep(0.02)
+            self._producer.poll(0)
 
     def _acknowledged(self, partition: int, sent_s: float, error: KafkaError | None, _: Message) -> None:
         if error is not None:
@@ -129,10 +157,45 @@ def pauses_s(nodes: Sequence[LocalNode], victim: int, fault: signal.Signals, tot
     return [led.pause_s, followed.pause_s]
 
 
+def large_failover_s(cluster: Cluster, partitions: int) -> float:
+    """The time from a kill until all partitions take records again."""
+    with cluster() as nodes:
+        nodes[0].create([NewTopic(TOPIC, partitions)])
+        writer = Writer(",".join(node.target.bootstrap for node in nodes), range(partitions))
+        writer.wait_for(time.monotonic(), LARGE_PATIENCE_S)
+        writer.wait_for(time.monotonic() + WARM_UP_TURNS * LARGE_TURN_S, LARGE_TURN_S)
+        writer.close()
+        controller = asyncio.run(describe_quorum(nodes[0].target)).leader_id
+        with nodes[-1 if controller != NODES else -2].failing(signal.SIGKILL):
+            killed_s = time.monotonic()
+            writer.wait_for(killed_s, LARGE_TURN_S)
+            took_s = time.monotonic() - killed_s
+            writer.close()
+    return took_s
+
+
+def write_large_table(partitions: int, runs: int) -> None:
+    sys.stdout.write(f"\n| {LARGE} | partitions | s until all take records |\n|---|---|---|\n")
+    rows: list[tuple[str, Cluster, int]] = [
+        ("WalrusMQ", local_cluster, max(NODES, partitions // 10)),
+        ("WalrusMQ", local_cluster, partitions),
+        ("Apache Kafka", kafka_cluster, partitions),
+    ]
+    for name, cluster, count in rows:
+        try:
+            times_s = [large_failover_s(cluster, count) for _ in range(runs)]
+            cell = f"{statistics.median(times_s):.2f} ({max(times_s):.2f} at most)"
+        except KafkaUnavailable as error:
+            cell = f"not measured: {error}"
+        sys.stdout.write(f"| {name} | {count} | {cell} |\n")
+        sys.stdout.flush()
+
+
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--partitions", type=int, default=3, help="at least 3 (default: 3)")
     parser.add_argument("--busy", type=int, default=200, help="how many of them get records, at most (default: 200)")
+    parser.add_argument("--large", type=int, default=LARGE_PARTITIONS, help="the partitions of a large failover")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--only", default="", help="the rows that contain this text")
     options = parser.parse_args(arguments)
@@ -153,6 +216,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
             ]
             sys.stdout.write(f"| {who} is {what} | {' | '.join(cells)} |\n")
             sys.stdout.flush()
+    if options.only in LARGE:
+        write_large_table(options.large, options.runs)
 
 
 if __name__ == "__main__":

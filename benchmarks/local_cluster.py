@@ -16,7 +16,12 @@ from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.target import PATIENCE_S, POLL_S, Target, logged, serve_command, spawn, wait_ready
 from walrusmq.client import Admin
-from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, RequestedPartition, RequestedTopic
+from walrusmq.protocol.messages.describe_quorum import (
+    DescribeQuorumRequest,
+    PartitionData,
+    RequestedPartition,
+    RequestedTopic,
+)
 
 NODES = 3
 
@@ -104,16 +109,19 @@ def local_cluster(program: Sequence[str] = (), settings: dict[str, str] | None =
                 node.stop()
 
 
-async def _wait_for_votes(target: Target) -> None:
-    """Wait until all nodes are voters."""
+async def describe_quorum(target: Target) -> PartitionData:
+    """The state of the metadata log."""
     partition = RequestedPartition(partition_index=0)
     request = DescribeQuorumRequest(topics=[RequestedTopic(topic_name="__cluster_metadata", partitions=[partition])])
-    deadline = time.monotonic() + PATIENCE_S
     async with Admin(target.bootstrap) as admin:
-        while True:
-            (log,) = (await admin.ask(request)).topics[0].partitions
-            if len(log.current_voters) == NODES:
-                return
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"{len(log.current_voters)} of {NODES} nodes vote")
-            await asyncio.sleep(POLL_S)
+        (log,) = (await admin.ask(request)).topics[0].partitions
+    return log
+
+
+async def _wait_for_votes(target: Target) -> None:
+    """Wait until all nodes are voters."""
+    deadline = time.monotonic() + PATIENCE_S
+    while len(voters := (await describe_quorum(target)).current_voters) < NODES:
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"{len(voters)} of {NODES} nodes vote")
+        await asyncio.sleep(POLL_S)
