@@ -1,7 +1,7 @@
 """AlterPartitionReassignments: move partitions to other nodes, change their number of copies, or cancel (KIP-455).
 
 The response says that a reassignment is recorded. The leader then rolls the open segment over, and moves the sealed
-ones. A partition with one copy only gets a new leader, before the response: its sealed segments stay where they are.
+ones. A partition with one copy has its new leader before the response.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _plan(
     present = possible_copies(image, partition.copies)
     if len(nodes) == 1 and (context.client_id, context.api_version) == ROLLOVER_COMMAND:
         return partial(_move_leader, node, topic.id, index, nodes[0])
-    if len(nodes) == present == 1 and not partition.is_reassigning:
+    if len(nodes) == present == 1 and image.feature_level < COPIES_LEVEL:
         return partial(_move_leader, node, topic.id, index, nodes[0])
     if len(nodes) != present and not request.allow_replication_factor_change:
         raise InvalidReplicationFactor(f"The replication factor is changed from {present} to {len(nodes)}")

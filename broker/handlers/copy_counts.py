@@ -32,7 +32,9 @@ class OpenCopies(NamedTuple):
     has_leader: bool
     replicas: int
     in_sync: tuple[int, ...]
-    """Metadata's in-sync replicas, without a last one that is offline."""
+    """The live nodes that write it."""
+    isr_size: int
+    """How many live nodes Metadata names as in sync. That leaves out those that still lack sealed segments."""
     min_insync: int
     awaited: tuple[int, ...]
     """The dead nodes without which it stays unwritable. Empty if it is writable, or a rollover will make it so."""
@@ -59,6 +61,7 @@ class Copies:
         key = (
             partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
             config.min_insync_replicas, config.allows_unclean_election,
+            partition.holder_sets if partition.open.is_shared else None,
         )  # fmt: skip
         known = self._known.get(key)
         if known is None:
@@ -66,7 +69,8 @@ class Copies:
             known = self._known[key] = OpenCopies(
                 has_leader=placement.leader_id != NO_LEADER,
                 replicas=len(placement.replica_nodes),
-                in_sync=tuple(filter(self._image.is_live, placement.isr_nodes)),
+                in_sync=tuple(placement.writing_nodes),
+                isr_size=sum(map(self._image.is_live, placement.isr_nodes)),
                 min_insync=needed,
                 awaited=self._awaited(partition, config, needed),
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import NodeAddress
+from walrusmq.broker.metadata.holders import in_sync_nodes
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.protocol.errors import ErrorCode
@@ -21,6 +22,8 @@ class Placement(NamedTuple):
     replica_nodes: list[int]
     isr_nodes: list[int]
     offline_replicas: list[int]
+    writing_nodes: list[int]
+    """The live nodes that write the open segment. Those that still lack sealed segments aren't in the ISR."""
 
 
 class Placements:
@@ -32,11 +35,12 @@ class Placements:
         """With ``only_broker``, all partitions are reported on that broker."""
         self._image = image
         self._only_broker = only_broker
-        self._by_nodes: dict[tuple[tuple[int, ...], tuple[int, ...], tuple[int, ...], int], Placement] = {}
+        self._by_nodes: dict[object, Placement] = {}
 
     def of(self, partition: PartitionImage) -> Placement:
         """A partition's placement. If its leader is down or fenced, it has an error and no leader."""
-        key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies)
+        holders = partition.holder_sets if partition.open.is_shared else None
+        key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies, holders)
         placement = self._by_nodes.get(key)
         if placement is None:
             placement = self._by_nodes[key] = self._place(partition)
@@ -60,8 +64,9 @@ class Placements:
         count = max(len(members), possible_copies(image, partition.copies))
         chosen = sorted(nodes, key=lambda node: node not in members)[:count]
         replicas = [node for node in nodes if node in chosen]
-        current = image.current_members(partition) if partition.open.is_shared else []
-        in_sync = [node for node in replicas if node in current]
+        writing = image.current_members(partition) if partition.open.is_shared else []
+        complete = in_sync_nodes(image, partition) if writing else []
+        in_sync = [node for node in replicas if node in complete]
         offline = [node for node in replicas if not image.is_live(node)]
         if self._only_broker is not None:
             leader = self._only_broker.node_id
@@ -72,4 +77,5 @@ class Placements:
             replica_nodes=replicas,
             isr_nodes=in_sync or [leader],
             offline_replicas=offline,
+            writing_nodes=[node for node in nodes if node in (writing or [leader]) and image.is_live(node)],
         )

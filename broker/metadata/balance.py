@@ -2,7 +2,8 @@
 
 Busy partitions spread by themselves, since each full segment is followed by one on the next node. Idle ones would stay
 where they are forever: a node that has joined would lead none of them. Partitions that don't rotate
-return to their first assigned node, after a failover or a drain has taken them away.
+return to their first assigned node, after a failover or a drain has taken them away. The coordinators' partitions
+are spread too, or the founder of a cluster would keep all groups.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining
@@ -66,6 +68,10 @@ class Balance:
             if _moves_by_itself(topic, settings):
                 topics.append((topic.id, [_counted_leader(each) for each in topic.partitions]))
         moves = yield from evened(topics, nodes.keys() - self._refused)
+        for topic in list(image.topics.values()) if image.feature_level >= COPIES_LEVEL else ():
+            if is_internal(topic.name):
+                homes = [NO_NODE if each.former_assigned else each.assigned[0] for each in topic.partitions]
+                moves += yield from evened([(topic.id, homes)], nodes.keys() - self._refused)
         if self._looks_left is None:
             self._looks_left = len(moves) // MOVES_AT_ONCE + SPARE_LOOKS
         self._looks_left = self._looks_left - 1 if moves else 0

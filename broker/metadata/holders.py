@@ -35,6 +35,19 @@ def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegm
     return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
 
 
+def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
+    """What Kafka calls the ISR: the open segment's live members, less those that still lack sealed segments.
+
+    Operators take a full ISR to mean that any node may go. So it has no more nodes than any segment has live holders.
+    """
+    members = image.current_members(partition)
+    held = [[each for each in holders if image.is_live(each)] for holders in partition.holder_sets]
+    short = [holders for holders in held if len(holders) < len(members)]
+    if not short:
+        return members
+    return sorted(members, key=lambda member: sum(member not in holders for holders in short))[: min(map(len, short))]
+
+
 def is_gathered(config: LogConfig) -> bool:
     """Whether a partition's leader needs all of its segments: to compare keys, or to load groups."""
     return config.compaction is not None or config.is_reserved
@@ -83,9 +96,25 @@ def wanted_holders(
     others = [each for each in likely if each in willing] + willing[turn:] + willing[:turn]
     chosen = with_racks_apart(image, chosen, dict.fromkeys(others), count)
     chosen = with_racks_apart(image, chosen, able, count)
+    if not first and (config.travels or not _is_one_rack(image, partition.assigned)):
+        chosen = _in_two_racks(image, chosen, others)
     holders = [each for each in chosen if each in present or image.is_live(each)]
     spare = sorted((each for each in present if each not in holders), key=lambda each: not image.is_live(each))
     return holders + spare[: count - len(holders)]
+
+
+def _is_one_rack(image: ClusterImage, nodes: Sequence[int]) -> bool:
+    racks = {image.nodes[each].rack for each in nodes if each in image.nodes}
+    return len(nodes) > 1 and len(racks) == 1 and None not in racks
+
+
+def _in_two_racks(image: ClusterImage, chosen: list[int], others: Sequence[int]) -> list[int]:
+    """If one rack has all copies, as after the outage of another, one of them moves."""
+    if not _is_one_rack(image, chosen):
+        return chosen
+    rack = image.nodes[chosen[0]].rack
+    taker = next((each for each in others if image.nodes[each].rack not in (None, rack)), chosen[-1])
+    return [*chosen[:-1], taker]
 
 
 def _likely_members(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
@@ -76,6 +76,16 @@ class PartitionImage:
     former_assigned: tuple[int, ...] = ()
     former_copies: int = 1
     """What a cancellation restores, during a reassignment. Meanwhile rotation pauses, and sealed segments move too."""
+    _holder_sets: frozenset[tuple[int, ...]] | None = field(default=None, init=False, compare=False, repr=False)
+
+    @property
+    def holder_sets(self) -> frozenset[tuple[int, ...]]:
+        """The distinct holders of the sealed segments whose records only nodes have. A long chain has few."""
+        if self._holder_sets is None:
+            self._holder_sets = frozenset(
+                each.members for each in self.sealed if each.size_bytes and not each.stored_key
+            )
+        return self._holder_sets
 
     @property
     def is_reassigning(self) -> bool:
@@ -96,10 +106,11 @@ class PartitionImage:
         elif not self.is_reassigning:
             self.former_assigned, self.former_copies = self.assigned, self.copies
         self.assigned, self.copies = assigned, copies
-        self.end_finished_reassignment()
+        self.segments_changed()
 
-    def end_finished_reassignment(self) -> None:
-        """Call after each change of the segments."""
+    def segments_changed(self) -> None:
+        """Call after each change of the segments. It may have finished a reassignment."""
+        self._holder_sets = None
         if not self.is_reassigning:
             self.former_assigned = ()
 
@@ -137,9 +148,9 @@ class PartitionImage:
         stays = command.next_leader == old.leader and command.next_assigned is None
         if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
-        self.open = opened
+        self.open, self._holder_sets = opened, None
         if self.former_assigned:
-            self.end_finished_reassignment()
+            self.segments_changed()
         elif command.next_assigned:
             self.assigned = tuple(command.next_assigned)
         elif command.next_assigned is not None:  # the partition may have gained copies
@@ -165,11 +176,12 @@ class PartitionImage:
         count = bisect_right(self.sealed, self.log_start_offset, key=attrgetter("end_offset"))
         dropped = tuple(self.sealed[:count])
         del self.sealed[:count]
-        self.end_finished_reassignment()
+        self.segments_changed()
         return dropped
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:
         """Apply the command's validated metadata. Returns None if nothing is left of the segment."""
+        self._holder_sets = None
         if not command.size_bytes:
             pass_on_aborts(self.sealed, place, self.sealed.pop(place), is_lost=False)
             return None

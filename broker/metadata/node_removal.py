@@ -89,7 +89,7 @@ def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[Non
         image.led_counts[partition.open.leader] -= 1
         image.led_counts[changed.open.leader] += 1
         partition.assigned, partition.sealed = changed.assigned, changed.sealed
-        partition.end_finished_reassignment()
+        partition.segments_changed()
         partition.open, partition.member_incarnations = changed.open, changed.member_incarnations
     image.led_counts = +image.led_counts
     forget_node(image, node_id)

@@ -144,7 +144,7 @@ def _changed_segment(image: ImageState, partition: PartitionImage, place: int, s
     if image.feature_level >= COPIES_LEVEL:
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment
-    partition.end_finished_reassignment()
+    partition.segments_changed()
     return segment
 
 
@@ -160,7 +160,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
         del partition.sealed[place]
         pass_on_aborts(partition.sealed, place, old, is_lost=is_same_log)
         image.sealed_segment_count -= 1
-        partition.end_finished_reassignment()
+        partition.segments_changed()
         return HoldersChanged(old, None)
     if command.generation < old.generation or command.size_bytes < 0:
         raise InvalidRequest(

@@ -125,8 +125,8 @@ class KafkaMetrics:
                 self._add(kafka_names.LEADER, labels, opened.leader)
             self._add(kafka_names.LEADER_IS_PREFERRED, labels, 1)
             self._add(kafka_names.REPLICAS, labels, copies.replicas)
-            self._add(kafka_names.IN_SYNC_REPLICAS, labels, len(copies.in_sync))
-            self._add(kafka_names.UNDER_REPLICATED, labels, int(copies.is_under_replicated))
+            self._add(kafka_names.IN_SYNC_REPLICAS, labels, copies.isr_size)
+            self._add(kafka_names.UNDER_REPLICATED, labels, int(copies.isr_size < copies.replicas))
             yield
 
     def _add_segments(self, topic: TopicImage) -> Steps[None]:

@@ -10,6 +10,6 @@
   ``epoch_ends`` tells consumers where a leader epoch ended.
 - ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
 - ``sealed_copies`` builds what looks after sealed segments. The ``reconciler`` repairs and moves them through
-  ``holder_changes``. The ``inventory`` and the ``scrubber`` check this node's copies, and report to ``mending``.
+  ``holder_changes``, within the ``repair_room``. The ``inventory`` and the ``scrubber`` report damage to ``mending``.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 """

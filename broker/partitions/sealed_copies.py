@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.partitions.holder_changes import HolderChanges
 from walrusmq.broker.partitions.inventory import Inventory
 from walrusmq.broker.partitions.reconciler import Reconciler
+from walrusmq.broker.partitions.repair_room import RepairRoom
 from walrusmq.broker.partitions.scrubber import Scrubber
 from walrusmq.broker.replication.copy_reads import CopyReads
 from walrusmq.broker.replication.transfers import Transfers
@@ -33,7 +34,7 @@ class SealedCopies:
         self._image = parts.image
         self._store = store
         copy_reads = CopyReads(store, send_request)
-        self.transfers = Transfers(parts, store, copy_reads)
+        self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
         self.changes = HolderChanges(parts, self.transfers, send_request)
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.repair")
 
 T = TypeVar("T")
+CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
+"""Raises a KafkaError unless the node may take a copy that leaves it this much space."""
 
 THREADS = 8
 """So that small segments share the disk's syncs, and don't wait for large ones."""
@@ -106,7 +108,8 @@ def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
 class Transfers:
     """Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, store: SegmentStore, copy_reads: CopyReads) -> None:
+    def __init__(self, parts: NodeParts, store: SegmentStore, copy_reads: CopyReads, check_room: CheckRoom) -> None:
+        self._check_room = check_room
         self._parts = parts
         self._image = parts.image
         self._store = store
@@ -343,15 +346,11 @@ class Transfers:
         copy = LogCopy(store.files, self.folder_of(held), held.segment)
 
         is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
-
-        def begin() -> None:
-            space = DiskSpace.of(store.files, store.folder)
-            missing = held.segment.size_bytes - (store.files.size_of(copy.path) or 0)
-            if missing > 0 and space.after(missing).is_full and not is_mended:
-                raise NotLeaderOrFollower(str(space))
-            copy.begin()
-
-        await self.run(name_of(held), begin)
+        if not is_mended and (missing := held.segment.size_bytes - await self._size_of(held)) > 0:
+            space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
+            await self._check_room(held, space.after(missing))
+            self._check_wanted(held)
+        await self.run(name_of(held), copy.begin)
         return copy
 
     def _note_folder(self, held: LocalSegment) -> None:

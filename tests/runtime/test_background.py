@@ -12,7 +12,7 @@ import pytest
 from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq.runtime import background as background_module
-from walrusmq.runtime.background import Background, FairThreads
+from walrusmq.runtime.background import Background, BackgroundPool, FairThreads
 from walrusmq.segments.removals import Removals
 
 GREEDY, ANOTHER = (1, 1), (1, 2)
@@ -110,3 +110,15 @@ async def test_an_exception_on_a_shared_thread_is_delivered_and_later_work_still
     assert isinstance(await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S), OSError)
     assert await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) == "done"
     threads.stop()
+
+
+async def test_a_pool_keeps_each_keys_order_while_another_key_is_stuck() -> None:
+    pool, order, may_go_on = BackgroundPool("test", 2), [], threading.Event()
+    pool.of(0).run(lambda: (may_go_on.wait(60), order.append("first")))
+    pool.of(2).run(lambda: order.append("second"))
+    last = asyncio.create_task(pool.run(lambda: order.append("without a key")))
+    await pool.of(1).run(lambda: order.append("other key"))
+    may_go_on.set()
+    await last
+    await pool.stop()
+    assert order == ["other key", "first", "second", "without a key"]

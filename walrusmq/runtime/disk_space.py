@@ -13,6 +13,8 @@ FULL_BYTES = 64 << 20
 TIGHT_BYTES = 128 << 20
 """`FULL_BYTES`, and room for both files of the journal."""
 LOW_SHARE = 0.05
+REPAIR_SHARE = 0.15
+"""Repair leaves this much of a disk to new records, on top of `FULL_BYTES`."""
 
 
 class DiskSpace(NamedTuple):
@@ -49,6 +51,10 @@ class DiskSpace(NamedTuple):
     def is_low(self) -> bool:
         """Operators get a warning."""
         return self.is_tight or self.free_bytes < LOW_SHARE * self.total_bytes
+
+    def has_room_for_repair(self, held_bytes: int) -> bool:
+        """Whether a node takes copies that could wait. One that holds little isn't what fills the disk."""
+        return self.free_bytes >= FULL_BYTES + min(REPAIR_SHARE * self.total_bytes, held_bytes)
 
     def __str__(self) -> str:
         return f"its disk has only {max(0, self.free_bytes) >> 20} MB left"

@@ -13,7 +13,14 @@ from support.image_commands import Applied, create, register, roll, topic_id
 
 from walrusmq.broker.metadata import balance
 from walrusmq.broker.metadata.balance import Balance, Move, evened
-from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import (
+    FEATURE_LEVEL,
+    EndSession,
+    NamedValue,
+    ResourceType,
+    SetConfigs,
+    SetFeatureLevel,
+)
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.runtime.time_slicer import run_to_end
 
@@ -59,6 +66,14 @@ def test_nodes_that_join_get_their_share_of_idle_partitions_and_then_nothing_mov
     assert cluster.led == [4, 4, 4]
     for topic in cluster.image.topics.values():
         assert {partition.open.leader for partition in topic.partitions} == {1, 2, 3}
+
+
+def test_the_founder_doesnt_keep_all_groups() -> None:
+    offsets = create(1, 50)
+    offsets.name = OFFSETS_TOPIC
+    cluster = Cluster(register(1), SetFeatureLevel(level=FEATURE_LEVEL), offsets, *map(register, range(2, 6)))
+    assert cluster.settle() == 40
+    assert cluster.led == [10] * 5
 
 
 def test_a_rolling_restart_moves_nothing() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from contextlib import AsyncExitStack
 
@@ -26,7 +27,9 @@ from support.sealed_copies import (
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.partitions import repair_room
 from walrusmq.broker.partitions.holder_changes import HolderChanges
+from walrusmq.broker.partitions.partition_sizes import Held
 from walrusmq.broker.replication.transfers import Transfers
 from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
@@ -205,3 +208,19 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
         await roll(nodes, "t", 1)
         await until(lambda: copies.changes._can_transfer and not any(copies.reconciler._repairs))
         assert (holders(nodes[0]), copies.transfers.kept_segments()) == ([{2}], [])
+
+
+async def test_repair_leaves_a_share_of_the_disk_unless_a_segment_has_too_few_copies(tmp_path, monkeypatch):
+    monkeypatch.setattr(repair_room, "holdings", lambda *_: asyncio.sleep(0, Held(1, 1 << 30)))
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        await create(nodes)
+        await write_segment(nodes)
+        for node in nodes[1:]:
+            monkeypatch.setattr(node.store.files, "free_bytes", lambda path: 300 << 20)
+            monkeypatch.setattr(node.store.files, "total_bytes", lambda path: 2 << 30)
+        await assign(nodes[0], 2)
+        await until(lambda: "keeps for new records" in (nodes[0].partitions.sealed.reconciler.problem or ""))
+        assert holders(nodes[0]) == [{1}]
+        configs = [NamedValue(name="min.insync.replicas", value="2")]
+        await nodes[0].proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
+        await until(lambda: len(holders(nodes[0])[0]) == 2)

@@ -1,0 +1,25 @@
+"""A semaphore with ranks."""
+
+from __future__ import annotations
+
+import asyncio
+
+from walrusmq.runtime.ranked_slots import RankedSlots
+
+
+async def test_the_lowest_rank_goes_first_and_cancelled_waiters_lose_no_slot():
+    slots, order = RankedSlots(1), []
+
+    async def work(name, rank):
+        async with slots.taken(rank):
+            order.append(name)
+
+    async with slots.taken(9):
+        ranks = {"late": 2, "gone": 0, "chosen and gone": 0, "first": 1, "second": 1}
+        tasks = {name: asyncio.create_task(work(name, rank)) for name, rank in ranks.items()}
+        await asyncio.sleep(0)
+        tasks["gone"].cancel()
+    tasks["chosen and gone"].cancel()
+    await asyncio.wait(tasks.values())
+    await work("afterwards", 0)
+    assert order == ["first", "second", "late", "afterwards"]
