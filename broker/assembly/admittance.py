@@ -22,6 +22,7 @@ from walrusmq.broker.settings.logins import (
     PASSWORD_MECHANISMS,
     TOKEN_MECHANISM,
     mechanisms_in,
+    possible_mechanisms,
 )
 from walrusmq.broker.settings.sources import shown
 from walrusmq.metrics import Metrics
@@ -51,7 +52,7 @@ def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Log
 def login_rules(settings: Settings) -> LoginRules:
     """A change at run time can choose among the mechanisms, but can't leave none, or bring tokens without keys."""
     at_start = mechanisms_in(settings.value_at_start(MECHANISMS))
-    possible = {*PASSWORD_MECHANISMS, *at_start}
+    possible = possible_mechanisms(settings.value_at_start(MECHANISMS))
     enabled = tuple(name for name in mechanisms_in(settings.sasl_enabled_mechanisms) if name in possible)
     tokens = TokenRules(
         keys_location=settings.sasl_oauthbearer_jwks_endpoint_url or "",

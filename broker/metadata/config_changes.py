@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST, missing_topic, validate_topic_name
 from walrusmq.broker.settings import client_metrics, group_configs
 from walrusmq.broker.settings.config_rows import is_this_node, node_synonyms
+from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in, possible_mechanisms
 from walrusmq.broker.settings.node_settings import Settings, find_setting
 from walrusmq.broker.settings.topic_configs import check_together, find_topic_config, inherited_text, validate
 from walrusmq.broker.settings.value_types import HIDDEN, ConfigType, invalid_value, missing_codec
@@ -165,6 +166,12 @@ class ConfigPlanner:
             raise InvalidRequest(invalid_value(name, HIDDEN if setting.is_secret else value, setting.type)) from None
         if name == "compression.type" and (missing := missing_codec(value)) is not None:
             raise InvalidRequest(f"Invalid value {value} for configuration {name}: {missing}")
+        if name == MECHANISMS and self._settings.has_logins:
+            possible = possible_mechanisms(self._settings.value_at_start(name))
+            if not mechanisms_in(value) or not set(mechanisms_in(value)) <= set(possible):
+                raise InvalidRequest(
+                    f"Invalid value {value} for configuration {name}: Value must be a list of {', '.join(possible)}"
+                )
         if name in _CONNECTIONS and parsed == 0:
             raise InvalidRequest(f"{name} can't become 0 while the node runs: nobody could connect to undo it")
         self._refuse_flush_beside_batch(name, parsed)

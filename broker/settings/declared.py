@@ -186,7 +186,10 @@ class DeclaredSettings(LoginSettings):
         "The protocol of internal.listen. The same on all nodes.",
     )
     gateway_security_protocol: str | None = ours(
-        Choice(*PROTOCOLS), None, "The protocol of gateway.listen. Unset: that of the first of listeners, or PLAINTEXT."
+        Choice(*PROTOCOLS),
+        None,
+        "The protocol of gateway.listen. Unset: that of the first of listeners that needs a login or a certificate, or "
+        "else of the first.",
     )
     http_security_protocol: Literal["PLAINTEXT", "SSL"] = ours(
         Choice("PLAINTEXT", "SSL"), "PLAINTEXT", "The protocol of http.listen. SSL means HTTPS."

@@ -154,13 +154,30 @@ def tls_setting(settings: Settings, listener: str, protocol: str, name: str) -> 
     if name in overrides:
         return overrides[name]
     if listener == GATEWAY and name in WHO_GETS_IN and settings.gateway_security_protocol is None:
-        followed = next((each.name for each in settings.client_listeners if each.name != LISTEN), GATEWAY)
-        if followed != GATEWAY:
-            return tls_setting(settings, followed, protocol, name)
+        followed = followed_by_gateway(settings)
+        if followed is not None and followed.name != GATEWAY:
+            return tls_setting(settings, followed.name, protocol, name)
     if name == "ssl.client.auth" and protocol == "SASL_SSL":
         return "none"  # as in Kafka (KIP-684)
-    is_for_other_certificate = name.startswith("ssl.key.") and "ssl.certificate.location" in overrides
+    is_for_other_certificate = name == "ssl.key.location" and "ssl.certificate.location" in overrides
     return None if is_for_other_certificate else settings.value(name)
+
+
+def needs_certificate(settings: Settings, listener: str, protocol: str) -> bool:
+    """Whether a listener refuses clients without a certificate."""
+    return protocol.endswith("SSL") and tls_setting(settings, listener, protocol, "ssl.client.auth") == "required"
+
+
+def followed_by_gateway(settings: Settings) -> ClientListener | None:
+    """The listener whose rules the gateway has by default: the first that asks who a client is, or else the first."""
+    named = [each for each in settings.client_listeners if each.name != LISTEN]
+    asking = (
+        each
+        for each in named
+        if each.protocol.startswith("SASL")
+        or (each.name != GATEWAY and needs_certificate(settings, each.name, each.protocol))
+    )
+    return next(asking, named[0] if named else None)
 
 
 def client_ports(settings: Settings) -> list[tuple[str, str]]:

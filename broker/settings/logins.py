@@ -91,3 +91,8 @@ class LoginSettings(ShareSettings):
 def mechanisms_in(text: str) -> tuple[str, ...]:
     """The names in a list of mechanisms."""
     return tuple(dict.fromkeys(re.findall(r"[^\s,]+", text.upper().replace("_", "-"))))
+
+
+def possible_mechanisms(at_start: str) -> tuple[str, ...]:
+    """What a change at run time can choose from. Tokens need keys, which are only set up at the start."""
+    return (*PASSWORD_MECHANISMS, *{TOKEN_MECHANISM}.intersection(mechanisms_in(at_start)))

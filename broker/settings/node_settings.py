@@ -10,8 +10,16 @@ from typing import Any
 
 from walrusmq.broker.settings import listeners as listening
 from walrusmq.broker.settings.declared import DeclaredSettings
+from walrusmq.broker.settings.protection import (
+    GUARDS,
+    Protection,
+    protection_of,
+    refuse_ignored_checks,
+    refuse_open_default,
+)
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
+    IMAGE_ORIGIN,
     IMAGE_VARIABLE,
     KAFKAS_NAMES,
     SWITCH_VARIABLE,
@@ -20,6 +28,7 @@ from walrusmq.broker.settings.sources import (
     SettingError,
     Source,
     as_texts,
+    is_secret_name,
     is_switched_on,
     named,
     origin_in_words,
@@ -31,6 +40,7 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import HIDDEN, HiddenText, missing_codec
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.saved_text import unquoted
 
 logger = logging.getLogger("walrusmq.settings")
 
@@ -64,6 +74,9 @@ class Settings(DeclaredSettings):
     listed_topics: Sequence[tuple[str, int, int, str | None]] = ()
     #: What the node logs about its settings when it starts: levels and lines.
     notes: list[tuple[int, str]] = dataclasses.field(default_factory=list)
+    #: Guarding settings that were given, but empty: their source and its text.
+    _blanks: dict[str, tuple[Source, str]] = dataclasses.field(default_factory=dict)
+    _protection: Protection | None = None
     _at_start: dict[str, Any] = dataclasses.field(default_factory=dict)
     _origins: dict[str, tuple[Source, str]] = dataclasses.field(default_factory=dict)
 
@@ -92,6 +105,7 @@ class Settings(DeclaredSettings):
             names = ", ".join(settings.without_effect)
             settings.notes.append((logging.INFO, f"these Kafka settings have no effect here: {names}"))
         settings._take_kafkas(environ, properties)
+        settings._settle_protection()
         listening.follow_listeners(settings)
         listening.derive_ports(settings)
         if settings.restore is not None and settings.remote_storage_url is None:
@@ -108,13 +122,18 @@ class Settings(DeclaredSettings):
     @property
     def gateway_protocol(self) -> str:
         """The protocol of ``gateway.listen``."""
-        named = (each.protocol for each in self.client_listeners if each.name != listening.LISTEN)
-        return self.gateway_security_protocol or next(named, listening.PLAINTEXT)
+        followed = listening.followed_by_gateway(self)
+        return self.gateway_security_protocol or (listening.PLAINTEXT if followed is None else followed.protocol)
+
+    @property
+    def protection(self) -> Protection:
+        """What guards this node. Each port asks this."""
+        return self._protection or protection_of(self)
 
     @property
     def has_logins(self) -> bool:
         """Whether clients log in on any port."""
-        return any(protocol.startswith("SASL") for _, protocol in listening.client_ports(self))
+        return self.protection.has_logins
 
     def source(self, name: str) -> Source:
         """Where the value of the setting with this dotted name came from."""
@@ -189,7 +208,7 @@ class Settings(DeclaredSettings):
                     raise ValueError(text)
                 values[name] = find_setting(name).type.parse(text)
             except (KeyError, ValueError):
-                shown = HIDDEN if name in SETTINGS and SETTINGS[name].is_secret else text
+                shown = HIDDEN if is_secret_name(name) else text
                 logger.warning(
                     "ignoring %s = %r, which was set at run time: it isn't valid in this version", name, shown
                 )
@@ -209,7 +228,7 @@ class Settings(DeclaredSettings):
             return
         from walrusmq.broker.settings.from_kafka.translation import translate, unread_variables
 
-        # The image's defaults count as variables, so they win over a TOML file.
+        # The image's folder counts as a variable, so it wins over a TOML file.
         own = {name for name, source in self.sources.items() if source is not Source.FILE}
         of_listeners = {
             f"listener.name.{listener.lower().replace('_', '.')}.{name}"
@@ -233,13 +252,42 @@ class Settings(DeclaredSettings):
         for name, entry in translation.settings.items():
             if name not in own or (name == "data.dir" and is_wish):
                 self._take_one(name, entry.text, entry.source, entry.where)
+        self._blanks |= dict.fromkeys(translation.blanks - self._blanks.keys(), (Source.KAFKAS_VARIABLE, ""))
+        if is_in_image:
+            self._take_addresses_of_image(translation.addresses)
         self.listed_users = {name: HiddenText(password) for name, password in translation.users.items()}
         self.listed_topics = translation.topics
         self.notes += translation.notes + (unread_variables(environ, SETTINGS) if has_unread else [])
 
+    def _take_addresses_of_image(self, defaults: dict[str, str]) -> None:
+        from walrusmq.broker.settings.from_kafka import image
+
+        is_protected = self.protection.is_on
+        for name, text in image.fitting_addresses(defaults, self, set(self._blanks), is_protected=is_protected).items():
+            self._take_one(name, text, image.DEFAULT.source, image.DEFAULT.where)
+        if self.source("http.listen") is Source.FILE and self.http_listen.port != image.HTTP_PORT:
+            line = "the image's health check doesn't read http.listen from a file: set WALRUS_HTTP_LISTEN"
+            self.notes.append((logging.WARNING, line))
+
+    def is_chosen(self, name: str) -> bool:
+        """Whether the user has given the setting, and not the image."""
+        return self.is_given(name) and self.origin(name) != IMAGE_ORIGIN
+
+    def _settle_protection(self) -> None:
+        """Decide what guards the node, now that all sources are merged. Raises SettingError."""
+        for name, (source, text) in self._blanks.items():
+            if source is not Source.KAFKAS_VARIABLE and not self.is_chosen(KAFKAS_NAMES.get(name, name)):
+                self._take_one(name, text, source, origin_in_words(name, source, self.file))
+        refuse_open_default(self, self._blanks, is_default=not self.is_chosen("listen"))
+        self._protection = protection_of(self)
+        refuse_ignored_checks(self, self._protection)
+
     def _take(self, items: Iterable[tuple[str, str]], source: Source) -> None:
         # Kafka's names first: where both are given, log.retention.ms wins over log.retention.hours, as in Kafka
         for given_name, text in sorted(items, key=lambda item: item[0] not in KAFKAS_NAMES):
+            if not unquoted(text) and GUARDS.fullmatch(given_name):
+                self._blanks[given_name] = source, text
+                continue
             folder, loser = self.data_dir, self.origin("data.dir")
             is_rival = given_name == "data.dir" and self.sources.get("data.dir") is source
             self._take_one(given_name, text, source, origin_in_words(given_name, source, self.file))

@@ -31,6 +31,8 @@ MISTAKEN_LIKENESS = 0.8
 CONFIG_VARIABLE = "WALRUS_CONFIG"
 #: Our image sets this. It brings the image's defaults, and turns on the next one.
 IMAGE_VARIABLE = "WALRUS_IN_IMAGE"
+#: The origin of the image's defaults, in words.
+IMAGE_ORIGIN = "the image"
 #: Whether ``KAFKA_*`` variables count as settings. Outside the image they often belong to clients.
 SWITCH_VARIABLE = "WALRUS_KAFKA_VARIABLES"
 #: Tells client commands where the brokers are. The broker ignores it.
@@ -60,6 +62,9 @@ OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users`"
 UNSET = object()
 #: What people probably mean by these names.
 MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen"}
+
+_SECRET_NAME = re.compile(r"(?i)(?:pas+w\w*+|passphrase|secret|jaas.config|[._-]key|certificates|certificate.chain)\Z")
+_SLIPPED_SECRET = re.compile(r"""(?i)(?:passw|passphrase|secret|jaas|user_|[._-]key)[^\s=]*+\s*+=|LoginModule""")
 
 
 class SettingError(Exception):
@@ -123,8 +128,10 @@ class Setting(NamedTuple):
         return self.type.config_type is ConfigType.PASSWORD
 
     def render(self, value: object) -> str | None:
-        """The value as text, None if it is unset."""
-        return None if value is None else self.type.render(value)
+        """The value as text, None if it is unset. A secret is hidden, whatever its type renders."""
+        if value is None:
+            return None
+        return HIDDEN if self.is_secret else self.type.render(value)
 
 
 def ours(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:
@@ -159,7 +166,8 @@ def as_text(name: str, value: object, where: str) -> str:
             return os.fsdecode(value)
         case list() | tuple():
             return ",".join(as_text(name, each, where) for each in value)
-    raise SettingError(f"{name} is {value!r} ({where}), but must be text, a number, true or false, or a list of these")
+    given = HIDDEN if is_secret_name(name) else repr(value)
+    raise SettingError(f"{name} is {given} ({where}), but must be text, a number, true or false, or a list of these")
 
 
 def as_texts(given: Mapping[str, object]) -> list[tuple[str, str]]:
@@ -251,8 +259,15 @@ def settings_file_path(text: str) -> str | None:
 
 
 def shown(text: str) -> str:
-    """A user's text for an error: in quotes, escaped, and cut if it is long."""
-    return repr(text[:MAX_SHOWN_CHARACTERS]) + ("..." if len(text) > MAX_SHOWN_CHARACTERS else "")
+    """A user's text for an error: in quotes, escaped, and cut if it is long or a secret has slipped into it."""
+    slipped = _SLIPPED_SECRET.search(text, 0, MAX_SHOWN_CHARACTERS)
+    end = slipped.end() if slipped else MAX_SHOWN_CHARACTERS
+    return repr(text[:end]) + ("..." if len(text) > end else "")
+
+
+def is_secret_name(name: str) -> bool:
+    """Whether a value under this name may be a secret, even if the name is misspelt."""
+    return _SECRET_NAME.search(name[-MAX_SHOWN_CHARACTERS:]) is not None
 
 
 def named(environ: Mapping[str, str], known: Mapping[str, Setting]) -> Iterable[tuple[str, str]]:

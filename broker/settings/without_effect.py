@@ -20,6 +20,7 @@ from walrusmq.broker.settings.value_types import (
     Decimal,
     Fixed,
     Integer,
+    SecretText,
     Short,
     ValueType,
 )
@@ -165,7 +166,7 @@ _ACCEPTED: dict[ValueType, str] = {
     sasl.oauthbearer.jwt.retriever.class=org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever
     sasl.oauthbearer.jwt.validator.class=org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator
     """,
-    AnyText(ConfigType.PASSWORD): """
+    SecretText(0): """
     sasl.oauthbearer.assertion.private.key.passphrase sasl.oauthbearer.client.credentials.client.secret
     ssl.keystore.password* ssl.truststore.password*
     """,

@@ -66,6 +66,8 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
 
     The change survives restarts.
     """
+    from walrusmq.broker.settings.sources import is_secret_name
+    from walrusmq.broker.settings.value_types import HIDDEN
     from walrusmq.cli.drain import change_settings
     from walrusmq.cli.topics import plain_value
     from walrusmq.client.admin import Admin
@@ -78,6 +80,7 @@ async def set_(setting: str, value: str | None, reset: bool, as_json: bool, boot
     async with Admin(bootstrap) as admin:
         await walrusmq_nodes(admin)
         await change_settings(None, {setting: value}, admin)
+    value = HIDDEN if value is not None and is_secret_name(setting) else value
     show_result(as_json, {setting: value}, f"reset {setting}" if reset else f"set {setting} to {value}")
 
 

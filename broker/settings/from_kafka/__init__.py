@@ -3,6 +3,7 @@
 - ``given`` reads it, and keeps track of what becomes of each entry.
 - ``start_line`` adds what a start script has passed, and ``older_images`` reads a few variables of their time.
 - ``ports`` works out the listeners, ``protection`` TLS and users, and ``quorum`` the cluster.
+  ``jaas`` reads the lists of users.
 - ``image`` has the defaults of our own image, and finds the user's volume.
 - ``translation`` calls them in turn.
 

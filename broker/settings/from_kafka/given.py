@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
+from walrusmq.broker.settings.protection import GUARDS
 from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, shown
 from walrusmq.runtime.properties import entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text, unquoted
@@ -60,6 +61,7 @@ class KafkaSetup:
         self.is_known = is_known
         self.warnings: list[str] = []
         self.is_bitnamis = False
+        self.blanks: set[str] = set()
         self._fates: dict[str, Fate] = {}
 
     def read_file(self, path: str) -> None:
@@ -92,9 +94,12 @@ class KafkaSetup:
         """Add an entry, which wins over an earlier one. Raises SettingError."""
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
         # Compose makes a variable empty if it has no value for it. That mustn't turn off what is set elsewhere.
-        if name in self.entries and not (is_empty and entry.source is Source.KAFKAS_VARIABLE):
+        if name in self.entries and not (
+            is_empty and (entry.source is Source.KAFKAS_VARIABLE or GUARDS.fullmatch(name))
+        ):
             self.settle(self.entries.pop(name), Fate.OVERRIDDEN)
         if is_empty:
+            self.blanks.add(name)
             self.settle(entry, Fate.NO_EFFECT)
         else:
             self.entries[name] = entry

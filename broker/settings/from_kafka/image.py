@@ -11,10 +11,13 @@ from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
 from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup
 from walrusmq.broker.settings.from_kafka.ports import ports_in
 from walrusmq.broker.settings.from_kafka.start_line import is_untouched
-from walrusmq.broker.settings.sources import Source
+from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, Settings
+from walrusmq.broker.settings.sources import IMAGE_ORIGIN, Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK
+from walrusmq.runtime.address import Address
 from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.runtime.sockets import is_wildcard
 
 DATA_FOLDER = "/data"
 CLIENT_PORT = 9092
@@ -37,9 +40,10 @@ KAFKAS_FILES = (
 )
 #: Bitnami's image runs the scripts in this folder.
 SCRIPTS_FOLDER = "/docker-entrypoint-initdb.d"
+ADVERTISED = "advertised.listener"
 MOUNTS = "/proc/self/mountinfo"
 
-DEFAULT = Entry("", "", "the image", Source.ENVIRONMENT)
+DEFAULT = Entry("", "", IMAGE_ORIGIN, Source.ENVIRONMENT)
 
 
 def mounted_file(besides: str | None = None) -> str | None:
@@ -63,6 +67,36 @@ def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool
     if os.path.isdir(SCRIPTS_FOLDER):
         setup.warnings.append(f"the scripts in {SCRIPTS_FOLDER} run only if `command:` is /entrypoint.sh /run.sh")
     return {name: text for name, text in defaults.items() if name not in setup.entries}
+
+
+def fitting_addresses(
+    defaults: dict[str, str], settings: Settings, blanks: set[str], *, is_protected: bool
+) -> dict[str, str]:
+    """Those of the defaults that open nothing beyond what the merged settings ask for.
+
+    On a node that is open to all anyway, they win over a TOML file, so that the image's ports stay the same.
+    """
+
+    def is_narrow(address: Address) -> bool:
+        return is_protected or not is_wildcard(address)
+
+    fitting = {
+        name: text
+        for name, text in defaults.items()
+        if settings.source(name) is Source.DEFAULT
+        or (settings.source(name) is Source.FILE and (name == ADVERTISED or not is_narrow(settings.value(name))))
+    }
+    named = [each for each in settings.client_listeners if each.name != LISTEN]
+    if named and (LISTEN in blanks or any(each.protocol != PLAINTEXT or is_narrow(each.address) for each in named)):
+        fitting.pop(LISTEN, None)
+    keeps_port = (
+        LISTEN in fitting or LISTEN not in defaults or settings.source(LISTEN) in (Source.ENVIRONMENT, Source.FLAG)
+    )
+    if not keeps_port and fitting.pop(ADVERTISED, None) and not settings.is_given(ADVERTISED):
+        main = settings.client_listeners[0]
+        if main.address.port and main.advertised is None:
+            fitting[ADVERTISED] = f"localhost:{main.address.port}"
+    return fitting
 
 
 def data_folder(asked: str | None, warnings: list[str]) -> str:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import os
 import re
+from typing import NamedTuple
 
+from walrusmq.broker.settings.from_kafka import jaas
 from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, secret_in
-from walrusmq.broker.settings.from_kafka.ports import Port, ports_in, protocols_in
+from walrusmq.broker.settings.from_kafka.ports import Port, ports_in
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
-from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in
-from walrusmq.broker.settings.sources import OWN_USERS, SettingError, Source, shown
-from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, SETTINGS_WITHOUT_EFFECT, TRUSTSTORE_ADVICE
-from walrusmq.runtime.properties import unescaped
+from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
+from walrusmq.broker.settings.protection import maps_to_protection
+from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, shown
+from walrusmq.broker.settings.value_types import PROTOCOLS
+from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, TRUSTSTORE_ADVICE
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Where the images of Apache and Confluent look for the files that ``*_FILENAME`` and ``*_CREDENTIALS`` name.
@@ -36,11 +39,46 @@ _ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|pas
 _HARMLESS = re.compile(
     r"(?:(?!ssl\.|sasl\.|reauth|principal).)*|ssl\.(?:endpoint\..*|(?:key|trust)store\.(?:password|type))"
 )
-_JAAS_TOKEN = re.compile(r"""//[^\n]*+|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'[^']*+'?|[^\s{};="'/]++|\S""", re.DOTALL)
+#: Kafka's own class for signed tokens. A node checks them in the same way.
+_VALIDATOR = re.compile(
+    r"org\.apache\.kafka\.common\.security\.oauthbearer\.(?:secured\.)?OAuthBearerValidatorCallbackHandler"
+)
+#: The options of OAuthBearerLoginModule with which a broker gets its own token. All others may check those of clients.
+_GETS_TOKENS = re.compile(
+    r"clientId|clientSecret|scope|(?:extension_|unsecuredLogin|ssl\.).*|oauth\.(?:client\.(?:id|secret)|token\.endpoint\.uri)"
+)
+
+_ANY, _CLOSED = re.compile(r"\S"), re.compile(r"(?i)SSL|SASL|://(?!:|0\.0\.0\.0:)")
+#: Settings whose absence lets more clients in, with what a value that restricts looks like.
+RESTRICTING = {
+    "listeners": _CLOSED,
+    PROTOCOL_MAP: _CLOSED,
+    "authorizer": re.compile(r"(?i)standard|authorizer"),
+    "authorizer.class.name": _ANY,
+    "ssl.client.auth": re.compile(r"(?i)req"),
+    "ssl.principal.mapping.rules": _ANY,
+    "principal.builder.class": _ANY,
+    MECHANISMS: _ANY,
+    "sasl.server.callback.handler.class": _ANY,
+    "sasl.oauthbearer.expected.issuer": _ANY,
+    "connections.max.reauth.ms": _ANY,
+}
+#: How similar (0 to 1) an unknown name must be to one of those. The names of clients' settings are less so.
+MISSPELT_LIKENESS = 0.85
 
 
-def is_protected(setup: KafkaSetup) -> bool:
-    """Whether the set-up has an authorizer, or a say in listeners of which any has TLS or logins."""
+class Section(NamedTuple):
+    """Login modules, and what an error calls the place where they are."""
+
+    named: str
+    modules: list[jaas.Module]
+
+
+def asks_for_security(setup: KafkaSetup) -> bool:
+    """Whether the set-up has an authorizer, or a say in listeners of which any has TLS or logins.
+
+    This only chooses defaults that are as closed as Kafka's. `protection_of` decides whether the node is protected.
+    """
     if "authorizer.class.name" in setup.entries or "authorizer" in setup.entries:
         return True
     return any(map(_ABOUT_LISTENERS.search, setup.entries)) and any(each.is_protected for each in ports_in(setup))
@@ -51,14 +89,34 @@ def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
     if setup.has("listeners"):
         return
     asks = {
-        PROTOCOL_MAP: protocols_in(setup).get(PLAINTEXT, PLAINTEXT) != PLAINTEXT,
+        PROTOCOL_MAP: maps_to_protection(setup.in_force(PROTOCOL_MAP)),
         "advertised.listeners": any(each.is_protected for each in ports_in(setup, "advertised.listeners")),
         BETWEEN_NODES: setup.text(BETWEEN_NODES).upper() != PLAINTEXT and not any(map(setup.has, OWN_PORTS)),
+        "inter.broker.listener.name": setup.text("inter.broker.listener.name").upper() in PROTOCOLS[1:],
         "client.users": True,
         "client.passwords": True,
+        "opts": "java.security.auth.login.config" in setup.text("opts") and setup.has(MECHANISMS),
     }
+    asks |= {name: True for name in setup.entries if re.fullmatch(r"listener\.name\..+\.sasl\.jaas\.config", name)}
+    asks |= {name: setup.text(name).lower() == "required" for name in setup.entries if name.endswith(".client.auth")}
+    if setup.has("listen"):  # that port is open on purpose, and this is our own setting too
+        asks.pop("ssl.client.auth", None)
     for name in (name for name, does in asks.items() if does and name in setup.entries):
         raise setup.refusal(setup.entries[name], "asks for TLS or logins, but no listener has them: set listeners")
+
+
+def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> None:
+    """Raise SettingError for an unknown name that was probably meant to keep clients out. Others are ignored."""
+    import difflib
+
+    missing = [name for name in RESTRICTING if not setup.has(name) and not setup.has(KAFKAS_NAMES.get(name, name))]
+    for name, entry in unknown.items():
+        meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
+        if meant and RESTRICTING[meant[0]].search(unquoted(entry.text)):
+            advice = "it is read as WALRUS_" + name.upper().replace(".", "_") if name == meant[0] else ""
+            raise setup.refusal(
+                entry, f"would be ignored, and let more clients in: {advice or f'did you mean {meant[0]}?'}"
+            )
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:
@@ -72,9 +130,6 @@ def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, st
     else:
         setup.drop(*(name for name in list(setup.entries) if re.match(r"ssl\.(?:key|trust)store\.", name)))
     _check_overrides(setup)
-    builder = "principal.builder.class"
-    if is_protected(setup) and setup.text(builder) not in ("", SETTINGS_WITHOUT_EFFECT[builder].default):
-        raise setup.refusal(setup.entries[builder], "names a Java class, which can't run here")
     return users
 
 
@@ -163,8 +218,9 @@ def _bitnamis_file(name: str) -> str | None:
 def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
     """Kafka has users and mechanisms for each listener. Ours apply to all, so they must be the same."""
     setup.drop("sasl.jaas.config")  # a broker uses it only to log in to others
-    if not ports:
+    if not ports or _VALIDATOR.fullmatch(setup.text("sasl.server.callback.handler.class")):
         setup.drop("sasl.server.callback.handler.class")
+    if not ports:
         return {}
     for_all = setup.entries.get(MECHANISMS)
     mechanisms = [setup.take(_prefix(each) + MECHANISMS) or for_all for each in ports]
@@ -191,83 +247,106 @@ def _bitnamis_users(setup: KafkaSetup) -> dict[str, str]:
     cause = users or passwords
     if cause is None:
         return {}
-    names = re.findall(r"[^\s,;]+", users.text) if users else ["user"]
-    secrets = re.findall(r"[^\s,;]+", passwords.text) if passwords else []
-    if len(names) != len(secrets):
-        raise setup.refusal(cause, "needs one password in KAFKA_CLIENT_PASSWORDS for each user in KAFKA_CLIENT_USERS")
-    return dict(zip(names, secrets, strict=True))
+    try:
+        return jaas.read_user_lists(users.text if users else "user", passwords.text if passwords else "")
+    except UnreadableText as error:
+        raise setup.refusal(cause, str(error)) from None
 
 
-def _jaas_file(setup: KafkaSetup) -> dict[str, Entry]:
+def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     """The sections of the JAAS file that the JVM would be given, by dotted name."""
-    option = re.search(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""", setup.text("opts"))
-    path = option[1] if option else _bitnamis_file("kafka_jaas.conf")
-    cause = setup.take("opts") if option else _listeners(setup)
+    paths = re.findall(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""", setup.text("opts"))
+    path = paths[-1] if paths else _bitnamis_file("kafka_jaas.conf")  # as in the JVM, the last one wins
+    cause = setup.take("opts") if paths else _listeners(setup)
     if path is None or cause is None:
         return {}
+    named = f"the JAAS file {shown(path)} ({cause.where})"
     try:
-        tokens = _jaas_tokens(read_text(path))
+        text = read_text(path)
     except (OSError, UnreadableText) as error:
         why = error.strerror if isinstance(error, OSError) else error
-        raise SettingError(f"can't read the JAAS file {shown(path)} ({cause.where}): {why}") from None
-    sections, name, start = {}, "", 0
-    for index, token in enumerate(tokens):
-        if token == "{":
-            name, start = dotted(tokens[index - 1]), index + 1
-        elif token == "}":
-            sections[name] = cause._replace(text=" ".join(tokens[start:index]))
-    return sections
+        raise SettingError(f"can't read {named}: {why}") from None
+    try:
+        return {dotted(name): Section(named, modules) for name, modules in jaas.read_sections(text).items()}
+    except UnreadableText as error:
+        raise SettingError(f"{named} {error}") from None
 
 
-def _jaas_users(setup: KafkaSetup, port: Port, sections: dict[str, Entry]) -> dict[str, str]:
+def _jaas_users(setup: KafkaSetup, port: Port, sections: dict[str, Section]) -> dict[str, str]:
     """The options ``user_NAME="PASSWORD"`` that apply to a listener."""
+    in_file = sections.get(f"{dotted(port.name)}.kafkaserver") or sections.get("kafkaserver")
     inline = setup.take(f"{_prefix(port)}plain.sasl.jaas.config")
-    entry = inline or sections.get(f"{dotted(port.name)}.kafkaserver") or sections.get("kafkaserver")
     others = [name for each in WITHOUT_USERS if (name := f"{_prefix(port)}{each}.sasl.jaas.config") in setup.entries]
     for name in others:
-        _plain_users(setup, setup.entries[name])
+        _plain_users(setup, _inline(setup, setup.entries[name]))
+    if in_file is not None and f"{_prefix(port)}oauthbearer.sasl.jaas.config" not in others:
+        _refuse_token_checks(setup, in_file)
     setup.drop(*others)
-    return {} if entry is None else _plain_users(setup, entry)
+    section = in_file if inline is None else _inline(setup, inline)
+    return {} if section is None else _plain_users(setup, section)
 
 
-def _plain_users(setup: KafkaSetup, entry: Entry) -> dict[str, str]:
-    users: dict[str, str] = {}
-    module, tokens = None, _jaas_tokens(unquoted(entry.text))
-    for at, token in enumerate(tokens):
-        if token == ";":
-            module = None
-        elif module is None:
-            module = token.rpartition(".")[2]
-            if module not in LOGIN_MODULES:
-                raise setup.refusal(entry, f"has a login module that can't run here: {OWN_USERS}")
-        elif module == "PlainLoginModule" and (name := unquoted(token)).startswith("user_") and tokens[at - 1] != "=":
-            sign, value, after, next_sign = (*tokens[at + 1 : at + 5], ";", ";", ";", ";")[:4]
-            is_quoted = len(value) > 2 and value[0] == value[-1] and value[0] in "\"'"
-            # Unless the next option follows, this is only the start of the password.
-            is_whole = (is_quoted or re.fullmatch(r"[\w$.-]+", value, re.ASCII)) and (after == ";" or next_sign == "=")
-            if sign != "=" or name == "user_" or not is_whole:
-                raise setup.refusal(entry, 'must list each user as user_NAME="PASSWORD", with straight quotes')
-            if "${" in value:
-                raise setup.refusal(entry, "has a placeholder for a password: give the password itself")
-            users[name.removeprefix("user_")] = unescaped(value[1:-1]) if is_quoted else value
-    return users
+def _inline(setup: KafkaSetup, entry: Entry) -> Section:
+    try:
+        return Section(str(setup.refusal(entry, "")).rstrip(), jaas.read_modules(unquoted(entry.text)))
+    except UnreadableText as error:
+        raise setup.refusal(entry, str(error)) from None
 
 
-def _jaas_tokens(text: str) -> list[str]:
-    return [each for each in _JAAS_TOKEN.findall(text) if not each.startswith(("//", "/*"))]
+def _plain_users(setup: KafkaSetup, section: Section) -> dict[str, str]:
+    if any(module.name not in LOGIN_MODULES for module in section.modules):
+        raise SettingError(f"{section.named} has a login module that can't run here: {OWN_USERS}")
+    _refuse_token_checks(setup, section)
+    listed = [
+        (name.removeprefix("user_"), password)
+        for module in section.modules
+        for name, password in module.options.items()
+        if module.name == "PlainLoginModule" and name.startswith("user_")
+    ]
+    if not all(map(all, listed)):
+        raise SettingError(f"{section.named} {jaas.OPTIONS_ADVICE}")
+    if any("${" in password for _, password in listed):
+        raise SettingError(f"{section.named} has a placeholder for a password: give the password itself")
+    try:
+        return jaas.each_once(listed)
+    except UnreadableText as error:
+        raise SettingError(f"{section.named} {error}") from None
+
+
+def _refuse_token_checks(setup: KafkaSetup, section: Section) -> None:
+    options = (name for module in section.modules if module.name == "OAuthBearerLoginModule" for name in module.options)
+    if TOKEN_MECHANISM in mechanisms_in(setup.in_force(MECHANISMS)) and not all(map(_GETS_TOKENS.fullmatch, options)):
+        raise SettingError(
+            f"{section.named} has options of OAuthBearerLoginModule that may check tokens, and can't apply here: use "
+            "the settings sasl.oauthbearer.* instead"
+        )
 
 
 def _check_overrides(setup: KafkaSetup) -> None:
     """Refuse what is left of ``listener.name.*``, if it decides who gets in at a listener for clients."""
     ports = ports_in(setup)
     for name in [name for name in setup.entries if name.startswith("listener.name.")]:
-        port = _port_of(setup, name, ports)
-        if OVERRIDE.fullmatch(name) and port is not None and not port.is_for_controllers:
-            continue
-        is_unused = port is None or port.is_for_controllers or port.protocol == "PLAINTEXT"
-        if port is not None and not is_unused and not _HARMLESS.fullmatch(name.removeprefix(_prefix(port))):
-            raise setup.refusal(setup.entries[name], "decides who gets in, but can't be set for one listener here")
+        port, entry = _port_of(setup, name, ports), setup.entries[name]
+        if port is None:
+            if name.endswith(".ssl.client.auth") and setup.text(name).lower() == "required" and _has_open_tls(setup):
+                raise setup.refusal(entry, "asks for certificates, but no listener has that name")
+        elif not port.is_for_controllers:
+            if OVERRIDE.fullmatch(name):
+                continue
+            rest = name.removeprefix(_prefix(port))
+            is_harmless = (
+                port.protocol == PLAINTEXT or _HARMLESS.fullmatch(rest) or _VALIDATOR.fullmatch(setup.text(name))
+            )
+            if not is_harmless or (rest, setup.text(name)) == ("max.connections", "0"):
+                advice = "remove it, or set it for all listeners, without listener.name.NAME"
+                raise setup.refusal(entry, f"decides who gets in, but can't be set for one listener here: {advice}")
         setup.drop(name)
+
+
+def _has_open_tls(setup: KafkaSetup) -> bool:
+    """Whether a listener with TLS has no word of its own on certificates, so that a misspelt name may mean it."""
+    ports = (each for each in ports_in(setup) if each.protocol.endswith("SSL") and not each.is_for_controllers)
+    return not all(setup.has(f"{_prefix(each)}ssl.client.auth") for each in ports)
 
 
 def _port_of(setup: KafkaSetup, name: str, ports: list[Port]) -> Port | None:

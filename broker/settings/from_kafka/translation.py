@@ -12,7 +12,8 @@ from walrusmq.broker.settings.from_kafka.given import MAX_NAMED, Entry, Fate, Ka
 from walrusmq.broker.settings.from_kafka.older_images import ListedTopic, imply_advertised_listener, listed_topics
 from walrusmq.broker.settings.from_kafka.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
 from walrusmq.broker.settings.from_kafka.protection import (
-    is_protected,
+    asks_for_security,
+    refuse_misspelt_protection,
     refuse_protection_without_listeners,
     translate_protection,
 )
@@ -45,6 +46,10 @@ class Translation(NamedTuple):
     users: dict[str, str]
     topics: list[ListedTopic]
     notes: list[tuple[int, str]]
+    addresses: dict[str, str]
+    """The image's default addresses. `image.fitting_addresses` chooses among them, once all else is known."""
+    blanks: set[str]
+    """The settings that were given, but empty."""
 
 
 def translate(
@@ -66,21 +71,22 @@ def translate(
     imply_listeners(setup)
     imply_controller_listener(setup)
     refuse_protection_without_listeners(setup)
-    protected = is_protected(setup)
+    protected = asks_for_security(setup)
     is_cluster = translate_quorum(setup, is_protected=protected)
     users = translate_protection(setup, is_cluster=is_cluster)
     name_advertised_hosts(setup, "localhost" if is_in_image and not is_cluster else None)
     _choose_among_synonyms(setup)
-    defaults = {}
+    addresses, defaults = {}, {}
     if is_in_image:
-        defaults = image.default_addresses(setup, is_cluster=is_cluster, is_protected=protected)
-        defaults |= _place_data(setup, wished_folder)
+        addresses = image.default_addresses(setup, is_cluster=is_cluster, is_protected=protected)
+        defaults = _place_data(setup, wished_folder)
     elif is_cluster and "listeners" in setup.entries:  # the usual port may be that of the next node on this machine
         setup.imply("http.listen", f"{LOOPBACK}:0", setup.entries["listeners"])
     settings = _settle(setup, known)
     settings |= {name: image.DEFAULT._replace(text=text) for name, text in defaults.items()}
     notes = [(logging.WARNING if setup.has_unknown else logging.INFO, line) for line in [setup.report()] if line]
-    return Translation(settings, users, topics, notes + [(logging.WARNING, each) for each in setup.warnings])
+    notes += [(logging.WARNING, each) for each in setup.warnings]
+    return Translation(settings, users, topics, notes, addresses, setup.blanks)
 
 
 def unread_variables(environ: Mapping[str, str], known: Mapping[str, Setting]) -> list[tuple[int, str]]:
@@ -117,9 +123,12 @@ def _read(
             first = next(iter(setup.entries.values()))
             raise SettingError(f"there is no setting of a broker in the {first.where}, which begins with {first.label}")
         setup.read_variables(variables)
+    unknown = {name: entry for name, entry in setup.entries.items() if _fate(name, known) is Fate.UNKNOWN}
     for name, entry in list(setup.entries.items()):
         if entry.source is Source.KAFKAS_VARIABLE and name in known and not is_kafkas(name):
-            setup.settle(setup.entries.pop(name), Fate.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
+            unknown[name] = setup.entries.pop(name)
+            setup.settle(entry, Fate.UNKNOWN)  # KAFKA_LOG_LEVEL means nothing to Kafka either
+    refuse_misspelt_protection(setup, unknown)
     if setup.text("broker.id") == "-1":  # ZooKeeper would choose one
         setup.drop("broker.id")
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka takes any text

@@ -1,0 +1,177 @@
+"""However a node's settings are mixed and mangled, it is refused or at least as closed as they asked for."""
+
+import json
+import random
+from collections import Counter
+
+import pytest
+from support.seeds import seeds
+
+from walrusmq.broker.settings import SettingError, Settings, listeners
+from walrusmq.broker.settings.from_kafka import image
+from walrusmq.runtime.address import is_loopback
+
+MAP = "listener.security.protocol.map"
+AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+#: Settings that only we have, so Kafka's variables can't carry them.
+OURS = ("listen", "http.listen", "gateway.listen")
+IN_IMAGE = {"WALRUS_IN_IMAGE": "true"}
+
+
+@pytest.fixture(autouse=True)
+def no_mounted_file(monkeypatch):
+    monkeypatch.setattr(image, "KAFKAS_FILES", ())
+
+
+def all_ask(what):
+    """Only ``listen``, if it was given, may let anybody in."""
+    return lambda settings: all(
+        getattr(port, what) or (port.name == "listen" and is_loopback(port.address.host))
+        for port in settings.protection.ports
+    )
+
+
+def on_loopback(settings):
+    return all(is_loopback(each.address.host) for each in settings.client_listeners)
+
+
+#: What a user may want: the settings that say it, and whether a node has it.
+LISTENERS = [
+    ({"listeners": "SASL_SSL://:9192"}, all_ask("needs_login")),
+    ({"listeners": "SASL_PLAINTEXT://:9192", "listen": "127.0.0.1:9092"}, all_ask("needs_login")),
+    ({"listeners": "CLIENT://:9092", MAP: "CLIENT:SASL_PLAINTEXT"}, all_ask("needs_login")),
+    ({"listeners": "PLAINTEXT://:9092", MAP: "PLAINTEXT:SASL_PLAINTEXT"}, all_ask("needs_login")),
+    ({"listeners": "SSL://:9192", "ssl.client.auth": "required"}, all_ask("needs_certificate")),
+    ({"listeners": "SSL://:9092", "listener.name.ssl.ssl.client.auth": "required"}, all_ask("needs_certificate")),
+    ({"listeners": "PLAINTEXT://127.0.0.1:9092"}, on_loopback),
+    ({"listeners": "PLAINTEXT://localhost:9192"}, on_loopback),
+    ({"listen": "127.0.0.1:9092"}, on_loopback),
+]
+MORE = [
+    ({"authorizer.class.name": AUTHORIZER}, lambda settings: settings.protection.has_acls),
+    ({"http.listen": "127.0.0.1:9094"}, lambda settings: is_loopback(settings.http_listen.host)),
+    ({"gateway.listen": "0.0.0.0:9999"}, lambda settings: True),
+    ({"sasl.enabled.mechanisms": "SCRAM-SHA-512"}, lambda settings: "PLAIN" not in settings.sasl_enabled_mechanisms),
+    ({"sasl.oauthbearer.expected.issuer": "us"}, lambda settings: settings.sasl_oauthbearer_expected_issuer == "us"),
+    ({"connections.max.reauth.ms": "1000"}, lambda settings: settings.connections_max_reauth_ms == 1000),
+]
+
+
+def misspelt(chance, word):
+    """With one letter dropped or doubled."""
+    at = chance.choice([at for at, letter in enumerate(word) if letter.isalpha()])
+    return word[:at] + chance.choice(["", word[at] * 2]) + word[at + 1 :]
+
+
+def made_up(chance):
+    """Settings by source, whether the node is in the image, and the checks that it must pass."""
+    is_in_image = chance.random() < 0.6
+    usable = ["flag", "variable", chance.choice(["toml", "properties"]), *["kafka"] * is_in_image]
+    wishes = [chance.choice(LISTENERS), *chance.sample(MORE, chance.randrange(4))]
+    wanted = {name: value for settings, _ in wishes for name, value in settings.items()}
+    given = {source: {} for source in usable}
+    victim, harm = chance.choice(sorted(wanted)), chance.choice(["none", "name", "value", "empty", "missing"])
+    has_other_sign = MAP in wishes[0][0] or any(name.endswith("client.auth") for name in wanted)
+    for name, value in wanted.items():
+        home, *others = chance.sample(
+            places := [each for each in usable if each != "kafka" or name not in OURS], len(places)
+        )
+        for other in others:  # as Compose leaves a variable that it has no value for
+            if chance.random() < 0.15:
+                given[other][name] = chance.choice(["", " ", '""'])
+        if name != victim:
+            given[home][name] = value
+        elif harm == "name" and name not in OURS:
+            given[home][misspelt(chance, name)] = value
+        elif harm == "value" and value in ("required", AUTHORIZER):
+            given[home][name] = misspelt(chance, value)
+        elif harm == "value" and "SASL" in value:
+            given[home][name] = value.replace("SASL", misspelt(chance, "SASL"))
+        elif harm in ("empty", "missing") and name == "listeners" and has_other_sign:
+            given[home].update({name: ""} if harm == "empty" else {})
+            # On loopback, the default port is closed to other machines, and the node warns.
+            wishes[0] = (None, lambda settings: not is_in_image and on_loopback(settings))
+        else:
+            given[home][name] = value
+    return given, is_in_image, [check for _, check in wishes]
+
+
+def load(folder, given, is_in_image):
+    environ, file = dict(IN_IMAGE) if is_in_image else {}, None
+    for source, prefix in (("variable", "WALRUS_"), ("kafka", "KAFKA_")):
+        environ |= {prefix + name.upper().replace(".", "_"): value for name, value in given.get(source, {}).items()}
+    if given.get("toml"):
+        file = folder / "node.toml"
+        file.write_text("".join(f'"{name}" = {json.dumps(value)}\n' for name, value in given["toml"].items()))
+    if given.get("properties"):
+        file = folder / "server.properties"
+        file.write_text(
+            "num.partitions=1\n" + "".join(f"{name}={text}\n" for name, text in given["properties"].items())
+        )
+    return Settings.load(given["flag"], environ, file and str(file))
+
+
+@pytest.mark.parametrize("seed", seeds(3, 100))
+def test_any_mix_of_sources_is_refused_or_as_closed_as_each_asked_for(seed, tmp_path):
+    chance, outcomes = random.Random(seed), Counter()
+    for _ in range(400):
+        given, is_in_image, checks = made_up(chance)
+        try:
+            settings = load(tmp_path, given, is_in_image)
+            refuse_incomplete_tls(settings, tmp_path)
+        except SettingError:
+            outcomes["refused"] += 1
+            continue
+        outcomes["started"] += 1
+        assert all(check(settings) for check in checks), (given, is_in_image, settings.protection)
+    assert min(outcomes["started"], outcomes["refused"]) > 50, outcomes
+
+
+def refuse_incomplete_tls(settings, folder):
+    """As at the start, where the files are there."""
+    settings.ssl_certificate_location = settings.ssl_ca_location = str(folder)
+    listeners.refuse_incomplete_tls(settings)
+
+
+@pytest.mark.parametrize(
+    ("given", "is_on", "for_http"),
+    [
+        ({}, False, None),
+        ({"listeners": "SSL://:1", "ssl.client.auth": "requested"}, False, None),
+        ({"authorizer": "standard"}, True, None),
+        ({"gateway.listen": "1", "gateway.security.protocol": "SASL_PLAINTEXT"}, True, None),
+        ({"listeners": "PLAINTEXT://2,SSL://:1", "ssl.client.auth": "required"}, True, "SSL"),
+        ({"listeners": "SASL_SSL://2,SSL://:1", "ssl.client.auth": "required"}, True, None),
+        ({"listeners": "SASL_SSL://2", "listener.name.sasl_ssl.ssl.client.auth": "required"}, True, "SASL_SSL"),
+    ],
+)
+def test_logins_required_certificates_and_acls_each_protect_a_node(given, is_on, for_http):
+    protection = Settings.load(given).protection
+    assert (protection.is_on, protection.certificates_for_http) == (is_on, for_http)
+
+
+def test_the_gateway_is_open_beside_a_protected_listener_only_on_purpose():
+    given = {"listeners": "PLAINTEXT://127.0.0.1:1,SASL_SSL://:2", "gateway.listen": "0.0.0.0:3"}
+    assert Settings.load(given).protection.ports[-1].needs_login
+    assert Settings.load(given | {"gateway.security.protocol": "PLAINTEXT"}).protection.ports[-1].is_open
+
+
+def test_the_image_advertises_the_port_that_is_open():
+    settings = Settings.load({"listeners": "SASL_SSL://:9193"}, IN_IMAGE)
+    assert [(str(each.address), str(each.advertised)) for each in settings.client_listeners] == [
+        ("0.0.0.0:9193", "localhost:9193")
+    ]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"sasl.oauthbearer.jwt.validator.class": "com.example.Check", "sasl.enabled.mechanisms": "OAUTHBEARER"},
+        {"principal.builder.class": "com.example.Names"},
+        {"ssl.trustmanager.algorithm": "Spiffe"},
+    ],
+)
+def test_java_code_that_checks_clients_is_refused_where_it_would_matter(given):
+    assert not Settings.load(given).protection.is_on
+    with pytest.raises(SettingError, match="Java class that checks clients"):
+        Settings.load(given | {"listeners": "SASL_SSL://:9092"})
