@@ -16,6 +16,7 @@ import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from walrusmq.consensus.transport.made_secret import SECRET_NAME
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
@@ -41,7 +42,10 @@ DATA_NAMES = ("metadata", "topics")
 LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
-HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, RESTORING_NAME + UNFINISHED, "lost+found"})
+HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, RESTORING_NAME + UNFINISHED, "lost+found"}) | {
+    SECRET_NAME,
+    SECRET_NAME + UNFINISHED,
+}
 #: Start scripts for Kafka keep the cluster's id in a file like this, beside the data.
 SCRIPTS_NAME = re.compile(r"(?:kafka[._-]?)?(?:cluster[._-]?)?(?:uu)?id(?:\.txt)?", re.IGNORECASE)
 

@@ -8,5 +8,6 @@
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``, or at once by ``crashes``),
   who may join (``admission``), and who votes (``voters``).
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.
-  ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until all have applied a change.
+  ``secrecy`` keeps others out. ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until
+  all have applied a change.
 """

@@ -12,6 +12,7 @@ from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
@@ -52,6 +53,7 @@ class Cluster:
         """The address for other nodes."""
         self.registration = Registration(parts, run, self._reached_at)
         self.counters = TransportCounters()
+        self.secrecy = Secrecy(parts)
         parts.proposer.others_have_applied = self.others_have_applied
         self._parts = parts
         self._run = run
@@ -139,6 +141,7 @@ class Cluster:
             await parts.lifecycle.unless_failed(asyncio.sleep(COPY_WAIT_S))
         self.registration.listen_addresses = listen_addresses
         await self.registration.register()
+        self.secrecy.look(self._drop_unproven)
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
@@ -205,7 +208,7 @@ class Cluster:
     async def _load_multi_node(self) -> MultiNode:
         from walrusmq.broker.cluster.multi_node import MultiNode
 
-        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self._run, self.counters)
+        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self._run, self.counters, self.secrecy)
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
         multi_node.handlers.streamed = lambda *arguments: self.streamed(*arguments)
@@ -271,6 +274,11 @@ class Cluster:
         """Called when the metadata log advances."""
         if self._multi_node is not None:
             self._multi_node.on_change(now_s)
+            self.secrecy.look(self._drop_unproven)
+
+    def _drop_unproven(self) -> None:
+        if self._multi_node is not None:
+            self._multi_node.peers.transport.drop_unproven()
 
     def image_replaced(self) -> None:
         """Called when a snapshot replaces the image."""

@@ -22,6 +22,7 @@ from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
@@ -57,7 +58,7 @@ class MultiNode:
 
     def __init__(
         self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: Run,
-        counters: TransportCounters,
+        counters: TransportCounters, secrecy: Secrecy,
     ) -> None:  # fmt: skip
         self._parts = parts
         self._me = parts.me
@@ -73,7 +74,7 @@ class MultiNode:
         self._abstention = abstention = Abstention(parts, run, self.request)
         self.peers = Peers(
             parts, self.handlers, counters, when_moved=registration.renew_if_moved, when_lost=self._lost,
-            when_connected=self._connected, drops=abstention.drops,
+            when_connected=self._connected, drops=abstention.drops, secret=secrecy.secret,
         )  # fmt: skip
         self.controller = Controller(parts)
         self._crashes = Crashes(parts, self.peers.transport, self.controller)

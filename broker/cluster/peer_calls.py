@@ -49,7 +49,7 @@ class Peers:
     def __init__(
         self, parts: NodeParts, handlers: PeerHandlers,
         counters: TransportCounters, *, when_moved: Callable[[], None], when_lost: Callable[[int], None],
-        when_connected: Callable[[int], None], drops: Callable[[Message], bool],
+        when_connected: Callable[[int], None], drops: Callable[[Message], bool], secret: Secret | None,
     ) -> None:  # fmt: skip
         """``when_moved`` is called if this machine's address may have changed, ``when_lost`` if a peer may be down."""
         self._me = parts.me
@@ -67,7 +67,6 @@ class Peers:
         if parts.settings.join:
             self._towards = parts.settings.join[0].host, parts.settings.join[0].port
         self._start_id = os.urandom(START_ID_BYTES)
-        secret = None if parts.settings.cluster_secret is None else Secret(parts.settings.cluster_secret.text)
         # before it has joined, a node has neither id nor cluster
         self.transport = Transport(
             TransportIdentity(parts.me.cluster_id or None, parts.me.node_id, self._start_id),

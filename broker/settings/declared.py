@@ -121,7 +121,8 @@ class DeclaredSettings(LoginSettings):
         SecretText(LEAST_SECRET_CHARACTERS),
         None,
         "The shared secret that nodes use to authenticate each other. Needed only if internal.listen can be reached "
-        "from other machines. Set it in the environment or in a file: other users of the machine can see flags.",
+        "from other machines: otherwise a node with logins, required certificates or ACLs makes one. "
+        "Set it in the environment or in a file: other users of the machine can see flags.",
     )
     http_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),

@@ -72,7 +72,7 @@ class Acceptor:
 
         Raises OSError, and SecretNeeded if other machines can connect.
         """
-        if self._secret is None and not is_loopback(host):
+        if (self._secret is None or self._secret.path is not None) and not is_loopback(host):
             raise SecretNeeded(
                 f"other machines can reach internal.listen ({host}), and there is no cluster.secret:"
                 " set the same one on all nodes, or listen on 127.0.0.1"
@@ -132,6 +132,12 @@ class Acceptor:
     def is_connected(self, node_id: int) -> bool:
         """Whether the node has a connection to this one."""
         return node_id in self._by_peer
+
+    def drop_unproven(self) -> None:
+        """Close the connections that were let in without a proof of the secret."""
+        for connection in list(self.connections):
+            if connection.peer is not None and not connection.peer.is_proven:
+                connection.abort()
 
     def opened(self, connection: AcceptedConnection) -> None:
         """Add a new connection, or drop one if there are too many."""

@@ -12,7 +12,7 @@ The dialer proves first. Each side generates its own nonce, so that a recorded h
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from walrusmq.consensus.transport.errors import (
@@ -98,13 +98,19 @@ class DialerHello:
         self._expected_node_id = expected_node_id
         self._secret = secret
         self._nonce = nonce
+        self._channel = b""
         self._hello = b""
         self._answer_body = b""
         self._answer: HelloResponse | None = None
+        self._shared = secret
 
     def bind(self, channel: bytes) -> None:
         """Make the proofs valid only on a connection with this `channel_binding`."""
-        self._secret = self._secret and self._secret.bound_to(channel)
+        self._channel = channel
+
+    @property
+    def _insists(self) -> bool:
+        return self._secret is not None and self._secret.is_required
 
     def start(self) -> bytes:
         """The frame that opens the connection."""
@@ -118,7 +124,8 @@ class DialerHello:
             start_id=me.start_id,
             expected_node_id=self._expected_node_id,
             purpose=self._purpose,
-            has_secret=self._secret is not None,
+            has_secret=self._insists,
+            has_made_secret=self._secret is not None and self._secret.path is not None,
             nonce=self._nonce,
             listen_host=None if me.reached_at is None else me.reached_at.host,
             listen_port=0 if me.reached_at is None else me.reached_at.port,
@@ -142,10 +149,14 @@ class DialerHello:
         self._check(response)
         self._answer = response
         self._answer_body = bytes(body)
-        if self._secret is None:
+        if self._secret is None or not response.needs_proof:
             self._done(is_proven=False)
             return None
-        proof = HelloProofRequest(proof=self._secret.prove(Role.DIALER, self._hello, self._answer_body))
+        self._shared = self._secret.of_acceptor(
+            response.secret_path, bytes(response.secret_mark), self._nonce, is_joining=self._identity.cluster_id is None
+        ).bound_to(b"")
+        key = self._shared.bound_to(self._channel)
+        proof = HelloProofRequest(proof=key.prove(Role.DIALER, self._hello, self._answer_body))
         body = codec(HelloProofRequest, HELLO_VERSION).encode(proof)
         return request_frame(HELLO_PROOF_KEY, HELLO_VERSION, _PROOF_ID, body)
 
@@ -156,7 +167,7 @@ class DialerHello:
             raise OtherCluster(f"{who} there belongs to cluster {answer.cluster_id}, this node to {me.cluster_id}")
         if self._expected_node_id not in (NO_NODE, answer.node_id):
             raise OtherNode(f"{who} listens there, not node {self._expected_node_id}: check its address")
-        if self._secret is not None and not answer.needs_proof:
+        if self._insists and not answer.needs_proof:
             raise SecretNeeded(f"this node has a cluster.secret and {who} has none: set the same one on all nodes")
         if self._secret is None and answer.needs_proof:
             raise SecretNeeded(f"{who} has a cluster.secret and this node has none: set the same one on all nodes")
@@ -168,18 +179,26 @@ class DialerHello:
     def _proof_answered(self, correlation_id: int, body: Any) -> None:
         _expect(correlation_id, _PROOF_ID)
         assert self._secret is not None
+        assert self._shared is not None
+        assert self._answer is not None
         if self.peer is not None:
             raise MalformedMessage("an unexpected response")
         response = _decode(HelloProofResponse, body)
         if response.error_code != HelloError.NONE:
             raise hello_refused(response.error_code, response.error_message)
-        if not self._secret.is_proven(response.proof, Role.ACCEPTOR, self._hello, self._answer_body):
+        key, me = self._shared.bound_to(self._channel), self._identity
+        is_proven = key.is_proven(response.proof, Role.ACCEPTOR, self._hello, self._answer_body)
+        if not is_proven and self._insists:
             raise WrongSecret("the other node has a different cluster.secret: it may belong to another cluster")
-        self._done(is_proven=True)
+        if is_proven and self._answer.secret_path and (me.cluster_id is None or self._answer.node_id < me.node_id):
+            self._secret.adopt(self._shared)
+        self._done(is_proven=is_proven)
 
     def _done(self, *, is_proven: bool) -> None:
         response = self._answer
         assert response is not None
+        if self._secret is not None:
+            self._secret.note(response.node_id, Role.ACCEPTOR, is_proven=is_proven)
         self.peer = Peer(
             response.node_id, response.incarnation, response.start_id, self._purpose, response.version, is_proven
         )
@@ -202,13 +221,16 @@ class AcceptorHello:
         self._secret = secret
         self._nonce = nonce
         self._admit = admit
+        self._channel = b""
         self._hello = b""
         self._answer_body = b""
         self._candidate: Peer | None = None
+        self._is_member = False
+        self._greeted_with: Secret | None = None
 
     def bind(self, channel: bytes) -> None:
         """Make the proofs valid only on a connection with this `channel_binding`."""
-        self._secret = self._secret and self._secret.bound_to(channel)
+        self._channel = channel
 
     def received(self, frame: Any) -> bytes:
         """Handle a request. Returns the response. Raises MalformedMessage if it isn't a hello."""
@@ -224,7 +246,9 @@ class AcceptorHello:
 
     def _greet(self, body: Any) -> bytes:
         me = self._identity
-        hello = _decode(HelloRequest, body)
+        hello, secret = _decode(HelloRequest, body), self._secret
+        self._is_member = hello.cluster_id is not None
+        needs_proof = secret is not None and (hello.has_secret or hello.has_made_secret or not self._is_excused)
         response = HelloResponse(
             min_version=me.min_version,
             max_version=me.max_version,
@@ -232,15 +256,17 @@ class AcceptorHello:
             node_id=me.node_id,
             incarnation=me.incarnation,
             start_id=me.start_id,
-            needs_proof=self._secret is not None,
+            needs_proof=needs_proof,
             nonce=self._nonce,
         )
+        self._greeted_with = secret and secret.bound_to(self._channel)
+        if secret is not None and secret.path is not None and hello.has_made_secret:
+            response.secret_path, response.secret_mark = secret.path, secret.mark(bytes(hello.nonce))
         try:
             candidate = self._check(hello)
             response.version = candidate.version
-            if self._secret is None:
-                self._admit(candidate)
-                self.peer = candidate
+            if not needs_proof:
+                self._let_in(candidate)
         except HelloRefused as refusal:
             self.refusal = refusal
             response.error_code, response.error_message = refusal.code, str(refusal)
@@ -249,6 +275,23 @@ class AcceptorHello:
         self._hello = bytes(body)
         self._answer_body = codec(HelloResponse, HELLO_VERSION).encode(response)
         return self._answer_body
+
+    @property
+    def _is_excused(self) -> bool:
+        return self._secret is None or self._secret.excuses(is_member=self._is_member)
+
+    def _let_in(self, peer: Peer) -> None:
+        self._admit(peer)
+        self.peer = peer
+        if self._secret is not None and self._is_member:
+            self._secret.note(peer.node_id, Role.DIALER, is_proven=peer.is_proven)
+
+    def _lacks_made_secret(self) -> str:
+        return (
+            f"{self._identity} is protected, and has made a cluster.secret, which is in its data folder. Start the "
+            "other node with the same logins, certificates or ACLs, in this version and as the same user, or give it "
+            "the content of that file as cluster.secret"
+        )
 
     def _check(self, hello: HelloRequest) -> Peer:
         """Validate the hello as far as possible without the proof, and return its peer. Raises HelloRefused."""
@@ -269,27 +312,33 @@ class AcceptorHello:
             raise OtherNode(f"{me} listens here, not node {hello.expected_node_id}: check its address")
         if hello.node_id == me.node_id != NO_NODE:
             raise IdTaken(f"{me} is here: another node uses its id, or its address is configured for another node")
-        if hello.has_secret != (self._secret is not None):
+        lacks_secret = not (hello.has_secret or hello.has_made_secret or self._is_excused)
+        if lacks_secret and self._secret is not None and self._secret.path is not None:
+            raise SecretNeeded(self._lacks_made_secret())
+        if lacks_secret or (hello.has_secret and self._secret is None):
             with_one, without = (who, me) if hello.has_secret else (me, who)
             raise SecretNeeded(f"{with_one} has a cluster.secret and {without} has none: set the same one on all nodes")
         reported = Address(hello.listen_host or "", hello.listen_port)
         says_reached_at = reported if reported.is_possible else None
-        is_proven = self._secret is not None
-        return Peer(hello.node_id, hello.incarnation, hello.start_id, purpose, version, is_proven, says_reached_at)
+        return Peer(hello.node_id, hello.incarnation, hello.start_id, purpose, version, False, says_reached_at)
 
     def _verify(self, body: Any) -> bytes:
         assert self._secret is not None
         assert self._candidate is not None
         request = _decode(HelloProofRequest, body)
         response = HelloProofResponse()
+        # this node may have adopted another secret since its greeting, and the dialer may have read either
+        keys = filter(None, (self._greeted_with, self._secret.bound_to(self._channel)))
+        key = next(
+            (each for each in keys if each.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body)), None
+        )
         try:
-            if not self._secret.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body):
-                raise WrongSecret(
-                    f"the cluster.secret of node {self._candidate.node_id} doesn't match that of {self._identity}"
-                )
-            self._admit(self._candidate)
-            self.peer = self._candidate
-            response.proof = self._secret.prove(Role.ACCEPTOR, self._hello, self._answer_body)
+            if key is None and not self._is_excused:
+                differs = f"the cluster.secret of node {self._candidate.node_id} doesn't match that of {self._identity}"
+                raise WrongSecret(differs if self._secret.path is None else self._lacks_made_secret())
+            self._let_in(replace(self._candidate, is_proven=key is not None))
+            if key is not None:
+                response.proof = key.prove(Role.ACCEPTOR, self._hello, self._answer_body)
         except HelloRefused as refusal:
             self.refusal = refusal
             response.error_code, response.error_message = refusal.code, str(refusal)

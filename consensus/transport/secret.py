@@ -24,13 +24,21 @@ class Secret:
 
     __slots__ = ("_key",)
 
+    is_required = True
+    """Whether every peer must prove it. Only a `MadeSecret` makes exceptions, has a path, and ever changes."""
+    path: str | None = None
+
     def __init__(self, text: str) -> None:
         # an environment variable may hold any bytes, which Python hands out as surrogates
         self._key = text.encode(errors="surrogateescape")
 
     def bound_to(self, channel: bytes) -> Secret:
-        """The secret for one connection, by its `channel_binding`."""
-        return Secret(hmac.new(self._key, channel, "sha256").hexdigest()) if channel else self
+        """A copy for one connection, by its `channel_binding`. It doesn't follow `adopt`."""
+        return (
+            Secret(hmac.new(self._key, channel, "sha256").hexdigest())
+            if channel
+            else Secret(self._key.decode(errors="surrogateescape"))
+        )
 
     def prove(self, role: Role, hello: bytes, answer: bytes) -> bytes:
         """The proof over the bodies of both hellos: both nonces, ids and ranges, the cluster and the purpose."""
@@ -43,6 +51,24 @@ class Secret:
     def is_proven(self, proof: bytes, role: Role, hello: bytes, answer: bytes) -> bool:
         """Whether the proof is right. This takes the same time for any proof."""
         return hmac.compare_digest(proof, self.prove(role, hello, answer))
+
+    def mark(self, nonce: bytes) -> bytes:
+        """Tells whether two nodes have the same secret. Only for random secrets: it would help to guess any other."""
+        return hmac.digest(self._key, b"walrusmq hello 1: mark" + nonce, "sha256")
+
+    def excuses(self, *, is_member: bool) -> bool:
+        """Whether a peer may go without a proof."""
+        return False
+
+    def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
+        """The secret to prove to a node that has named its file, and has given its `mark`."""
+        return self
+
+    def adopt(self, other: Secret) -> None:
+        """Use another node's secret from now on. One that was configured stays."""
+
+    def note(self, node_id: int, role: Role, *, is_proven: bool) -> None:
+        """Note how a hello has ended, in which that node had this role."""
 
     def __repr__(self) -> str:
         return "Secret(…)"

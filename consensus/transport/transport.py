@@ -147,6 +147,19 @@ class Transport:
             if node_id not in self._links:
                 self._links[node_id] = {purpose: self._begin(node_id, address, purpose) for purpose in self._linked}
 
+    def drop_unproven(self) -> None:
+        """Close the connections whose peer hasn't proven the secret. Those of members come back with a proof."""
+        self._acceptor.drop_unproven()
+        for connection in list(self._dialed):
+            greeted = connection.greeted
+            if (
+                greeted.done()
+                and not greeted.cancelled()
+                and not greeted.exception()
+                and not greeted.result().is_proven
+            ):
+                connection.abort()
+
     def link_streams(self) -> None:
         """Keep a stream connection to each peer too, now that all of them know that purpose."""
         if Purpose.STREAM not in self._linked:

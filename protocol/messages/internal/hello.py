@@ -43,6 +43,7 @@ class HelloRequest:
     ``node_id`` is -1 and ``cluster_id`` null for one that has none yet, ``expected_node_id`` -1 for anybody.
     ``start_id`` is generated at each start of the process; ``incarnation`` is 0 before the node has registered.
     ``listen_host`` and ``listen_port`` say where others reach the dialer, if it knows.
+    ``has_secret``: it insists on proofs. ``has_made_secret``: it can give one, also from the acceptor's file.
     """
 
     min_version: int = field(Int16, "0+")
@@ -57,6 +58,7 @@ class HelloRequest:
     nonce: bytes = field(Bytes, "0+")
     listen_host: str | None = field(String, "0+", tag=0, nullable="0+", default=None)
     listen_port: int = field(Uint16, "0+", tag=1)
+    has_made_secret: bool = field(Bool, "0+", tag=2)
 
 
 @message(api_key=10000, kind="response", versions="0", flexible="0+")
@@ -64,6 +66,7 @@ class HelloResponse:
     """The acceptor identifies itself. ``needs_proof``: a HelloProof must follow before anything else.
 
     ``version`` is the negotiated protocol version. After an error, only the range is meaningful.
+    ``secret_path`` is the file of a secret that the acceptor has made, and ``secret_mark`` tells it from others.
     """
 
     error_code: int = field(Int16, "0+")
@@ -77,3 +80,5 @@ class HelloResponse:
     start_id: bytes = field(Uuid, "0+")
     needs_proof: bool = field(Bool, "0+")
     nonce: bytes = field(Bytes, "0+")
+    secret_path: str | None = field(String, "0+", tag=0, nullable="0+", default=None)
+    secret_mark: bytes = field(Bytes, "0+", tag=1)

@@ -1,0 +1,68 @@
+"""Gives the internal port of a protected node a secret, and decides from when on all members must prove it."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from functools import cached_property
+
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.consensus.transport.made_secret import SECRET_NAME, MadeSecret
+from walrusmq.consensus.transport.secret import Secret
+
+logger = logging.getLogger("walrusmq.cluster")
+
+#: Releases up to this feature level make no secret. Whoever holds a cluster there may want to go back to one.
+LAST_LEVEL_WITHOUT = 4
+#: Members of this version have proven the secret long before.
+WARN_AFTER_S = 10.0
+
+
+class Secrecy:
+    """A protected node always has a secret: the one in its settings, or else a `MadeSecret`."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        self._parts = parts
+        self._warn_at_s = parts.clock.monotonic() + WARN_AFTER_S
+
+    @cached_property
+    def secret(self) -> Secret | None:
+        """The first use must come after the data folder is opened."""
+        settings = self._parts.settings
+        if settings.cluster_secret is not None:
+            return Secret(settings.cluster_secret.text)
+        if settings.protection.is_on or os.path.exists(os.path.join(settings.data_dir, SECRET_NAME)):
+            return MadeSecret(settings.data_dir, is_protected=settings.protection.is_on)
+        return None
+
+    @property
+    def is_required(self) -> bool:
+        """Whether nobody gets in without the secret."""
+        return self.secret is not None and self.secret.is_required
+
+    def look(self, drop_unproven: Callable[[], None]) -> None:
+        """Require the secret if all members have proven it. Only a node that has registered knows all members."""
+        parts, secret = self._parts, self.secret
+        if (
+            not isinstance(secret, MadeSecret)
+            or secret.is_required
+            or not secret.is_protected
+            or parts.me.incarnation < 0
+        ):
+            return
+        others = {each.node_id for each in parts.proposer.log.core.configuration.members} - {parts.me.node_id}
+        is_held = bool(others) and (parts.settings.feature_level_max or LAST_LEVEL_WITHOUT + 1) <= LAST_LEVEL_WITHOUT
+        unproven = secret.unproven(others)
+        if not unproven and not is_held:
+            secret.require()
+            drop_unproven()
+        elif parts.clock.monotonic() >= self._warn_at_s:
+            self._warn_at_s = float("inf")
+            why = "feature.level.max allows a downgrade"
+            if unproven:
+                why = f"these nodes are down, older, unprotected or another user's: {', '.join(map(str, unproven))}"
+            logger.warning(
+                "users of this machine can still pose as a member at internal.listen, because %s. See docs/security.md",
+                why,
+            )

@@ -1,0 +1,117 @@
+"""The secret that a protected node makes if it has no ``cluster.secret``. Its nodes are then all on one machine.
+
+It is in a file that only its owner reads. A node tells a dialer where that file is, and the dialer proves that it can
+read it. So the owner's other nodes get in without a setting, and no other user of the machine does. The secret never
+crosses a connection.
+
+A cluster may have run without a secret. So a node lets members go without a proof until each of them has given one.
+From then on it requires proofs, also after a restart. A node that wants to join always needs one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import re
+import secrets
+import stat
+from collections.abc import Collection
+
+from walrusmq.consensus.transport.secret import Role, Secret
+from walrusmq.runtime.whole_files import UNFINISHED
+
+logger = logging.getLogger("walrusmq.transport")
+
+SECRET_NAME = "cluster.secret"
+#: An empty file. It says that all members have proven the secret.
+REQUIRED_NAME = "cluster.secret.required"
+SECRET_BYTES = 32
+OWNER_ONLY = 0o600
+
+_CONTENT = re.compile(rb"([0-9a-f]{%d})\n" % (2 * SECRET_BYTES))
+
+
+class MadeSecret(Secret):
+    """All nodes end up with that of the lowest node id. Once `is_required` is true, it stays so."""
+
+    __slots__ = ("_folder", "_proven", "is_protected", "is_required", "path")
+
+    def __init__(self, folder: str, *, is_protected: bool) -> None:
+        """Read the secret in a node's data folder, or make one. A node that is no longer protected only offers it."""
+        self._folder = os.path.abspath(folder)
+        self.path = os.path.join(self._folder, SECRET_NAME)
+        self.is_protected = is_protected
+        self._proven: set[tuple[int, Role]] = set()
+        with contextlib.suppress(OSError):  # there is none, or it isn't ours and is replaced below
+            os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
+        stored = _read(self.path, owner=os.geteuid())
+        super().__init__(stored or secrets.token_hex(SECRET_BYTES))
+        if stored is None:
+            self._store(SECRET_NAME, self._key + b"\n")
+        required = os.path.join(self._folder, REQUIRED_NAME)
+        self.is_required = is_protected and os.path.exists(required)
+        if not is_protected and os.path.exists(required):  # nodes without the secret may join from now on
+            os.unlink(required)
+
+    def excuses(self, *, is_member: bool) -> bool:
+        return not self.is_required and (is_member or not self.is_protected)
+
+    def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
+        """A member trusts only its owner's files: otherwise anybody could pose as a node that is down."""
+        if path is None or mark == self.mark(nonce):
+            return self
+        text = _read(path, owner=None if is_joining else os.geteuid())
+        return self if text is None else Secret(text)
+
+    def adopt(self, other: Secret) -> None:
+        if other._key != self._key:
+            self._key = other._key
+            self._store(SECRET_NAME, self._key + b"\n")
+
+    def note(self, node_id: int, role: Role, *, is_proven: bool) -> None:
+        if is_proven and not self.is_required:
+            self._proven.add((node_id, role))
+        else:
+            self._proven.discard((node_id, role))
+
+    def unproven(self, members: Collection[int]) -> list[int]:
+        """Those of these nodes that haven't yet proven the secret, both when they dial and when they accept."""
+        return sorted(each for each in members if any((each, role) not in self._proven for role in Role))
+
+    def require(self) -> None:
+        """Let nobody in without a proof from now on."""
+        self.is_required = True
+        self._store(REQUIRED_NAME, b"")
+
+    def _store(self, name: str, content: bytes) -> None:
+        """A full disk mustn't stop the node, which has the secret in memory."""
+        path = os.path.join(self._folder, name)
+        try:
+            with contextlib.suppress(FileNotFoundError):
+                os.unlink(path + UNFINISHED)
+            with open(os.open(path + UNFINISHED, os.O_WRONLY | os.O_CREAT | os.O_EXCL, OWNER_ONLY), "wb") as file:
+                file.write(content)
+                file.flush()
+                os.fsync(file.fileno())
+            os.replace(path + UNFINISHED, path)
+        except OSError as error:
+            logger.error("can't write %s, so other nodes may not get in until a restart: %s", path, error.strerror)
+
+
+def _read(path: str, owner: int | None) -> str | None:
+    """The secret in a file that only its owner can read. None for anything else: the path may come from a stranger."""
+    if os.path.basename(path) != SECRET_NAME:
+        return None
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            facts = os.fstat(fd)
+            is_private = stat.S_ISREG(facts.st_mode) and not facts.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+            content = os.read(fd, 4 * SECRET_BYTES) if is_private and owner in (None, facts.st_uid) else b""
+        finally:
+            os.close(fd)
+    except (OSError, ValueError):
+        return None
+    found = _CONTENT.fullmatch(content)
+    return found[1].decode() if found else None
