@@ -7,10 +7,7 @@ event loop in a thread of its own. Ctrl-C interrupts every call.
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextvars
-import logging
-import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -21,17 +18,19 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
 from walrusmq.client.client_thread import Call, ClientThread
+from walrusmq.client.exit_hook import ExitHook, Open
 from walrusmq.client.listeners import Partitions, inside_a_listener
 from walrusmq.client.progress import THREAD
 from walrusmq.client.records import K, Record, V
 from walrusmq.client.share_consumer import DEFAULT_MAX_RECORDS
+from walrusmq.client.share_processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS
 from walrusmq.client.share_records import ShareRecord
 from walrusmq.client.transactions import Transaction
 from walrusmq.client.user_threads import call_in_thread, iterate, process_in_threads
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 
-log = logging.getLogger("walrusmq.client")
+_exit = ExitHook()
 
 
 class AsyncClient(Protocol):
@@ -105,7 +104,12 @@ class Blocking(Generic[C]):
         context.run(THREAD.set, threading.current_thread())
         return thread.wait_for(Call(work), context, undo)
 
+    def _at_exit(self, flush: Callable[[], None], loss: str) -> None:
+        if self._thread is not None:
+            _exit.add(self, Open(self._thread, flush, loss))
+
     def _stop(self) -> None:
+        _exit.clients.pop(self, None)
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.release()
@@ -181,7 +185,10 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
         async def work() -> R:
             return method(self._client, *args, **kwargs)
 
-        return self._run(work())
+        result = self._run(work())
+        if _exit.has_begun and self in _exit.clients:  # no later exit hook would send a share consumer's answer
+            _exit.flush()
+        return result
 
     return call
 
@@ -203,11 +210,7 @@ class Producer(Blocking[AsyncProducer]):
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
         super().start()
-        _exit.add(self)
-
-    def _stop(self) -> None:
-        _exit.producers.discard(self)
-        super()._stop()
+        self._at_exit(self.flush, "records were lost")
 
     send = waiting(AsyncProducer.send)
     enqueue = delivering(AsyncProducer.enqueue)
@@ -268,37 +271,6 @@ class Producer(Blocking[AsyncProducer]):
             with suppress(client.Closed):  # a signal handler has closed the producer
                 self._run(leave())
             raise
-
-
-class Exit:
-    """Delivers the records of producers that are still open when the program ends. They stay open for later hooks."""
-
-    def __init__(self) -> None:
-        self.producers: set[Producer] = set()
-        self.has_begun = False
-        atexit.register(self.flush)
-
-    def add(self, producer: Producer) -> None:
-        multiprocessing = sys.modules.get("multiprocessing")
-        if multiprocessing is not None and multiprocessing.parent_process() is not None and not self._open():
-            from multiprocessing.util import Finalize  # its processes skip the hooks of atexit
-
-            Finalize(None, self.flush, exitpriority=0)
-        self.producers.add(producer)
-
-    def flush(self) -> None:
-        self.has_begun = True
-        for producer in self._open():
-            try:
-                producer.flush()
-            except client.ClientError as error:
-                log.error("the program has ended, and records were lost: %s", error)
-
-    def _open(self) -> list[Producer]:
-        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_forked]
-
-
-_exit = Exit()
 
 
 class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
@@ -409,6 +381,30 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._client = client.ShareConsumer(*args, **kwargs)
 
+    def start(self) -> None:
+        """Connect, and join the group. Raises a ClientError."""
+        super().start()
+        self._at_exit(self.commit, "answers were lost")
+
+    def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """A thread can't be cancelled, so `process` finishes its records first, and returns."""
+
+        async def finish_and_close() -> None:
+            try:
+                await self._client._finish_processing()
+            finally:
+                await close()
+
+        super()._close(finish_and_close)
+
+    def stop_processing(self) -> None:
+        """Make `process` return once its handlers have finished. Any thread, or a signal handler, may call this."""
+        with suppress(client.Closed):  # a signal may come before the start, or after the end
+            passing_on(AsyncShareConsumer.stop_processing)(self)
+            return
+        self._client._is_stop_due = True
+
+    put_back = passing_on(AsyncShareConsumer.put_back)
     accept = passing_on(AsyncShareConsumer.accept)
     release = passing_on(AsyncShareConsumer.release)
     reject = passing_on(AsyncShareConsumer.reject)
@@ -442,11 +438,22 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
         handle: Callable[[ShareRecord[K, V]], object],
         *,
         concurrency: int = 1,
-        retry_delay_ms: int = 100,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
         idle_timeout_ms: int | None = None,
+        outage_ms: int | None = None,
+        stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
-        """Call ``handle`` in up to ``concurrency`` threads. After Ctrl-C, the calls in progress can still finish."""
-        process_in_threads(self._client, self._run, handle, concurrency, retry_delay_ms, idle_timeout_ms)
+        """Call ``handle`` in up to ``concurrency`` threads. After Ctrl-C or `close`, the calls in progress finish."""
+        process_in_threads(
+            self._client,
+            self._run,
+            handle,
+            concurrency=concurrency,
+            retry_delay_ms=retry_delay_ms,
+            idle_timeout_ms=idle_timeout_ms,
+            outage_ms=outage_ms,
+            stop_timeout_ms=stop_timeout_ms,
+        )
 
 
 class Admin(Blocking[client.Admin]):

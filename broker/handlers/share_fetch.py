@@ -148,8 +148,11 @@ class _Fetch:
         if delivery is None:
             return False
         data = self.found[key] = PartitionData(partition_index=key[1], records=delivery.records)
+        limit = self._deliveries.rules.of(self._session.group_id).delivery_limit if self._request.include_limit else 0
         for first, last, count in delivery.acquired:
-            data.acquired_records.append(AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count))
+            data.acquired_records.append(
+                AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count, delivery_limit=limit)
+            )
             self._left_records -= last + 1 - first
         self._left_bytes -= len(delivery.records)
         self._has_records = True

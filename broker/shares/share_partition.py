@@ -44,11 +44,13 @@ class Verdict(IntEnum):
     RELEASE = 2
     REJECT = 3
     RENEW = 4
+    PUT_BACK = 5
+    """Not one of Kafka's: a release that doesn't use up a delivery."""
 
 
 AVAILABLE, ACQUIRED, DONE, EXHAUSTED, REJECTED = State
-GAP, ACCEPT, RELEASE, REJECT, RENEW = Verdict
-_VERDICTS = {int(each): each for each in Verdict}
+GAP, ACCEPT, RELEASE, REJECT, RENEW, PUT_BACK = Verdict
+_VERDICTS = {int(each): each for each in Verdict if each is not PUT_BACK}
 _first_of = attrgetter("first")
 
 StoredRun = tuple[int, int, int, int]
@@ -112,7 +114,7 @@ def acknowledgements_of(batches: Iterable[AcknowledgementBatch], *, has_renewals
             if verdict is RENEW and not has_renewals:
                 raise InvalidRequest("a request that renews locks must say so")
             size = end - first if len(kinds) == 1 else len(list(same))
-            found.append((first, first + size, verdict))
+            found.append((first, first + size, PUT_BACK if verdict is RELEASE and batch.is_put_back else verdict))
             first += size
             if len(found) > MAX_WINDOW:
                 raise InvalidRequest(f"a partition has at most {MAX_WINDOW} records in flight")
@@ -258,9 +260,12 @@ class SharePartition:
                         raise InvalidRecordState(f"the member doesn't hold offset {max(first, run.first)}")
         for first, end, verdict in acknowledgements:
             for run in self._between(first, end):
-                self._counts.verdicts[verdict] += run.end - run.first
+                self._counts.verdicts[RELEASE if verdict is PUT_BACK else verdict] += run.end - run.first
                 if verdict is RENEW:
                     run.expires_ms = now_ms + self.rules.lock_ms
+                elif verdict is PUT_BACK:
+                    run.deliveries = min(run.deliveries, self.rules.delivery_limit) - 1
+                    self._give_back(run)
                 elif verdict is RELEASE:
                     self._give_back(run)
                 else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
@@ -15,6 +16,8 @@ class AcknowledgementBatch:
     first_offset: int = field(Int64, "0+")
     last_offset: int = field(Int64, "0+")
     acknowledge_types: list[int] = field(Array(Int8), "0+")
+    is_put_back: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    """Our own field, which Kafka ignores: the releases in this range don't use up a delivery."""
 
 
 @struct
@@ -58,6 +61,8 @@ class ShareFetchRequest:
     is_renew_ack: bool = field(Bool, "2+")
     topics: list[FetchTopic] = field(Array(FetchTopic), "0+")
     forgotten_topics_data: list[ForgottenTopic] = field(Array(ForgottenTopic), "0+")
+    include_limit: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
+    """Our own field, which Kafka ignores: it asks for ``delivery_limit``."""
 
 
 @struct
@@ -75,6 +80,8 @@ class AcquiredRecords:
     first_offset: int = field(Int64, "0+")
     last_offset: int = field(Int64, "0+")
     delivery_count: int = field(Int16, "0+")
+    delivery_limit: int = field(Int16, "0+", tag=FIRST_OWN_TAG)
+    """Our own field: the group's limit, or 0. A leader that sends it also knows ``is_put_back``."""
 
 
 @struct

@@ -153,4 +153,4 @@ def test_a_share_group_keeps_the_records_of_a_pipe_whose_reader_has_left(broker:
         assert process.stdout.read(1) == b"x"
         process.stdout.close()
         assert b"the pipe closed early" in process.stderr.read()
-    assert broker.lag("pipers") == 1
+    assert (broker.lag("pipers"), broker.delivery_counts("pipers", "piped")) == (1, {})

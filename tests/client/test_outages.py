@@ -192,7 +192,7 @@ CALLS: dict[type, dict[str, Callable[[Any], Awaitable[object]]]] = {
     },
 }
 LOCAL = {"assignment", "position", "seek", "pause", "paused", "resume", "begin_transaction"}
-LOCAL |= {"accept", "release", "reject", "renew"}
+LOCAL |= {"accept", "release", "put_back", "stop_processing", "reject", "renew"}
 """These don't talk to a broker, unless it is to finish an earlier call."""
 SUCCEED = {(Consumer, "close"), (Admin, "close"), (Producer, "abort_transaction")}
 SUCCEED |= {(ShareConsumer, "commit"), (ShareConsumer, "close")}  # they have nothing to acknowledge

@@ -226,7 +226,9 @@ async def test_process_holds_only_what_it_works_on_and_releases_that_when_cancel
         assert seen(await take(other, 7)) == [(offset, 1) for offset in range(3, 10)]
         processing.cancel()
         async with asyncio.timeout(20):
-            assert seen(await take(other, 3)) == [(offset, 2) for offset in range(3)]
+            again = await take(other, 3)
+        count = 1 if again[0]._hold.limit.can_put_back else 2
+        assert seen(again) == [(offset, count) for offset in range(3)]
 
 
 async def test_a_handler_may_close_its_consumer(queue: Queue) -> None:

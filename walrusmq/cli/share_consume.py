@@ -6,6 +6,7 @@ import asyncio
 import shlex
 from collections import deque
 from collections.abc import Sequence
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from walrusmq.cli import FAILED
@@ -36,7 +37,7 @@ async def consume_shared(
     from_beginning: bool,
     unreachable_timeout_ms: int,
 ) -> int:
-    """Returns the command's exit status. Whatever ends it, records that weren't written out are released."""
+    """Returns the command's exit status. Whatever ends it, records that weren't written out are put back."""
     from walrusmq.client import Admin, ShareConsumer
 
     async with Admin(bootstrap) as admin:
@@ -79,6 +80,7 @@ class Worker:
         self._consumer, self._line = consumer, line
         self._accepting: deque[asyncio.Task[None]] = deque()
         """A task for each list of printed records. The group's limit on locks bounds them."""
+        self._unanswered: dict[int, list[ShareRecord]] = {}
 
     async def run(self, most: int | None, idle_timeout_ms: int | None) -> None:
         """Print up to this many records. It never takes one that it won't print."""
@@ -90,13 +92,18 @@ class Worker:
                     records := await anext(self._consumer.batches(size, idle_timeout_ms=idle_timeout_ms), None)
                 ) is None:
                     return
+                self._unanswered[id(records)] = records
                 await self._print(records)
                 self._accepting.append(asyncio.create_task(self._accept(records, needs_reader=most is None)))
                 while self._accepting and self._accepting[0].done():
                     self._accepting.popleft().result()
                 left = None if left is None else left - len(records)
         finally:
-            for outcome in await asyncio.gather(*self._accepting, return_exceptions=True):
+            outcomes = await asyncio.gather(*self._accepting, return_exceptions=True)
+            for record in chain.from_iterable(self._unanswered.values()):
+                if record.is_held:
+                    self._consumer.put_back(record)
+            for outcome in outcomes:
                 if outcome is not None:
                     raise outcome
 
@@ -115,7 +122,7 @@ class Worker:
         if needs_reader and self.output.is_pipe:
             await asyncio.sleep(LEAVING_READER_S)
             self.output.check_reader()
-        for record in records:
+        for record in self._unanswered.pop(id(records)):
             self._consumer.accept(record)
         try:
             await self._consumer.commit()

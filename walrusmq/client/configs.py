@@ -55,13 +55,16 @@ def alter_request(kind: int, name: str, configs: Mapping[str, str | None]) -> In
     )
 
 
-async def ensure_group_config(cluster: Cluster, group: str, name: str, value: str) -> None:
-    """Set a group's config unless it has this value, and wait until the nodes that are up know it."""
+async def ensure_group_config(cluster: Cluster, group: str, name: str, value: str, argument: str | None) -> None:
+    """Set a group's config unless it has this value, and wait until the nodes that are up know it.
+
+    ``argument`` is how the user has asked for it. Without one, a value that somebody has set for the group stays.
+    """
     what, request = f"setting {name} of group {group}", describe_request(GROUP, group)
 
     def has_it(response: Any) -> bool:
         config = configs_in(response, what).get(name)
-        return config is not None and config.value == value
+        return config is not None and (config.value == value or (argument is None and not config.is_default))
 
     async def knows(node_id: int) -> bool:
         try:
@@ -77,7 +80,8 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
     except BrokerError as error:
         if error.code is not ErrorCode.GROUP_AUTHORIZATION_FAILED:
             raise
-        advice = "this needs the rights DescribeConfigs and AlterConfigs on the group: or leave auto_offset_reset out"
+        advice = "this needs the rights DescribeConfigs and AlterConfigs on the group"
+        advice += f": or leave {argument} out" if argument else ""
         raise BrokerError(error.code, what, advice) from None
     backoff = Backoff(cluster.request_timeout_s)
     while not all(await asyncio.gather(*map(knows, list(cluster.metadata.nodes)))):

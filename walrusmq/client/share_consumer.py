@@ -15,7 +15,6 @@ from typing import Any, Generic, Literal, Self
 from walrusmq.client.admin_shares import find_positions
 from walrusmq.client.background_jobs import watched
 from walrusmq.client.cluster import Cluster, bounded
-from walrusmq.client.configs import ensure_group_config
 from walrusmq.client.deserializers import Deserializers
 from walrusmq.client.errors import (
     AsyncioOnly,
@@ -27,23 +26,22 @@ from walrusmq.client.errors import (
     WrongHandler,
     check_positive,
 )
+from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.processing import LAST_RETRY_S, described
 from walrusmq.client.records import K, Record, V
-from walrusmq.client.share_fetcher import ShareFetcher
+from walrusmq.client.share_configs import ShareConfigs
+from walrusmq.client.share_fetcher import MAX_RECORDS, ShareFetcher
 from walrusmq.client.share_member import ShareMember
+from walrusmq.client.share_processing import DEFAULT_RETRY_DELAY_MS, DEFAULT_STOP_TIMEOUT_MS, IN_HANDLER, Rules, Worker
 from walrusmq.client.share_records import Answer, Hold, ShareRecord, held
 from walrusmq.client.share_session import Acknowledgement
 from walrusmq.client.subscription import Subscription
 from walrusmq.client.tracing import Tracer, for_client
 
 DEFAULT_MAX_RECORDS = 100
-MAX_RECORDS = 10_000
-"""No broker lets a group lock more records of one partition."""
 MAX_FAILURES = 10_000
 """How many failed acknowledgements are kept for the next commit. More are only counted, and logged."""
-MAX_DOUBLINGS = 20
 
 log = logging.getLogger("walrusmq.client")
 
@@ -64,9 +62,13 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     the group's config ``share.auto.offset.reset``, so it holds for all members, and needs the right to alter the
     group's configs. It doesn't move a group that has begun: `Admin.reset_share_group` does.
 
+    A group that this consumer creates hides the records of open and aborted transactions. ``isolation_level`` sets the
+    group's ``share.isolation.level`` for any group. Both need the same right; without it, the first only warns.
+
     Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
     or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
-    deliveries, the group gives it up. Records are fetched only while you wait for them, and no more than you ask for.
+    deliveries, the group gives it up, which is logged. Records are fetched only while you wait for them, and no more
+    than you ask for.
 
     The other arguments are those of `Consumer`. The broker must be WalrusMQ, or Kafka 4.2 or later.
     """
@@ -77,6 +79,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         *topics: str,
         group: str,
         auto_offset_reset: Literal["earliest", "latest"] | None = None,
+        isolation_level: IsolationLevel | None = None,
         key_deserializer: Callable[[bytes], K] | None = None,
         value_deserializer: Callable[[bytes], V] | None = None,
         unreachable_timeout_ms: int | None = 300_000,
@@ -95,6 +98,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             raise ValueError(f"group must be a name, not {group!r}")
         if auto_offset_reset not in (None, "earliest", "latest"):
             raise ValueError(f'auto_offset_reset must be "earliest" or "latest", not {auto_offset_reset!r}')
+        if isolation_level is not None:
+            isolation_of(isolation_level)
         self._cluster = Cluster(
             bootstrap_servers,
             client_id=client_id,
@@ -106,7 +111,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             sasl_oauth_token_provider=sasl_oauth_token_provider,
         )
         self._group = group
-        self._member = ShareMember(self._cluster, group, Subscription(topics, None).names)
+        self._configs = ShareConfigs(self._cluster, group, auto_offset_reset, isolation_level)
+        self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
         self._reset = auto_offset_reset
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
         self._deserializers = Deserializers(key_deserializer, value_deserializer, self._tracer, group)
@@ -115,6 +121,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._beating: asyncio.Task[None] | None = None
         self._failures: list[FailedAcknowledgement] = []
         self._failure_count = 0
+        self._workers: set[Worker] = set()
+        self._is_stop_due = False
+        """Whether `stop_processing` came before `process`."""
         self._closing = asyncio.Lock()
         self._is_closed = False
 
@@ -128,7 +137,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             await self._member.check_broker()
             await self._join()
             self._fetcher = fetcher = ShareFetcher(
-                self._cluster, self._member, self._note_failures, self._unreachable_timeout_s
+                self._cluster, self._member, self._note_failures, self._configs.limit, self._unreachable_timeout_s
             )
             self._beating = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
             await fetcher.open()
@@ -144,15 +153,13 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         await self._cluster.refresh(self._member.topics, create=True)
         for name in self._member.topics:
             await self._cluster.topic(name, create=True)
-        if self._reset is not None:
-            await ensure_group_config(self._cluster, self._group, "share.auto.offset.reset", self._reset)
         await self._member.join()
         await self._cluster.refresh(self._member.topics)  # the partitions of a new topic have their leaders by now
 
     async def close(self) -> None:
         """Send the last answers, release the records that have none, leave the group, and disconnect.
 
-        Raises NotAcknowledged as `commit` does.
+        A running `process` is cut short: see `stop_processing`. Raises NotAcknowledged as `commit` does.
         """
         await self._shut_down()
         if not self._cluster.is_forked:
@@ -185,6 +192,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        if error is not None and not isinstance(error, Exception) and self._fetcher and not self._cluster.is_forked:
+            self._fetcher.put_back_all()
         await (self.close() if error is None else self._shut_down())  # failures are logged, and mustn't hide the error
 
     async def __aiter__(self) -> AsyncIterator[ShareRecord[K, V]]:
@@ -221,6 +230,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         records: list[ShareRecord[K, V]] = []
         while not records and (taken := await fetcher.take(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
             for record, hold in taken:
+                hold.is_with_caller = True
                 try:
                     records.append(held(self._deserializers.of_one(record), hold))
                 except Unreadable as error:
@@ -238,6 +248,10 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     def release(self, record: ShareRecord[K, V]) -> None:
         """Give the record back for another attempt, unless the group's limit on deliveries is reached."""
         self._acknowledge(record, Answer.RELEASE)
+
+    def put_back(self, record: ShareRecord[K, V]) -> None:
+        """Give back a record that isn't to blame, without using up a delivery. To Apache Kafka, this is `release`."""
+        self._acknowledge(record, Answer.PUT_BACK)
 
     def reject(self, record: ShareRecord[K, V]) -> None:
         """Give the record up. It goes to the group's dead-letter topic, if there is one."""
@@ -268,10 +282,15 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     def _note_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
         failures = [
-            FailedAcknowledgement(*hold.where, hold.offset, answer.name.lower(), error)
+            FailedAcknowledgement(
+                *hold.where, hold.offset, "release" if answer is Answer.PUT_BACK else answer.name.lower(), error
+            )
             for hold, answer in acknowledgements
         ]
         log.warning("share group %s: %s", self._group, NotAcknowledged(failures, len(failures)))
+        failures = [
+            each for each, (hold, answer) in zip(failures, acknowledgements, strict=True) if _is_callers(hold, answer)
+        ]
         self._failure_count += len(failures)
         self._failures += failures[: MAX_FAILURES - len(self._failures)]
 
@@ -286,18 +305,25 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         handle: Callable[[ShareRecord[K, V]], Awaitable[object]],
         *,
         concurrency: int = 1,
-        retry_delay_ms: int = 100,
+        retry_delay_ms: int = DEFAULT_RETRY_DELAY_MS,
         idle_timeout_ms: int | None = None,
+        outage_ms: int | None = None,
+        stop_timeout_ms: int = DEFAULT_STOP_TIMEOUT_MS,
     ) -> None:
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
 
-        A record is accepted when ``handle`` returns, unless it has answered itself, for example with `reject`. If it
-        raises, that is logged, and the record is released after ``retry_delay_ms``. The delay doubles with each
-        delivery, up to ten seconds. Locks are renewed for as long as ``handle`` runs, with a warning every five
-        minutes. An answer that fails is logged, and its record may come again.
+        A record is accepted when ``handle`` returns, unless it has answered itself, for example with `reject`. Locks
+        are renewed for as long as it runs, with a warning every five minutes. An answer that fails is logged, and its
+        record may come again. A record on its last delivery runs alone.
 
-        This runs until it is cancelled, which releases the records in progress. With ``idle_timeout_ms``, it returns
-        once it has had nothing to do for that long.
+        If ``handle`` raises an Exception, that is logged, and the record is released after ``retry_delay_ms``, which
+        doubles with each delivery. The delays also grow to ``outage_ms`` before the last delivery, so a shorter outage
+        loses no record. That is a minute, or 0 if you lower ``retry_delay_ms``. Other records go on meanwhile.
+        Anything else that ``handle`` raises, such as SystemExit, is raised here, and its record is put back.
+
+        This runs until `stop_processing`, or until it is cancelled, which cancels the handlers and puts their records
+        back. Either waits for them for at most ``stop_timeout_ms``. With ``idle_timeout_ms``, it also returns once it
+        has had nothing to do for that long.
 
         >>> async def work(job):
         ...     print("working on", job.value)
@@ -307,73 +333,43 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         ...     await consumer.process(work, concurrency=32, idle_timeout_ms=500)
         working on b'dishes'
         """
-        check_positive(concurrency=concurrency)
-        if retry_delay_ms < 0:
-            raise ValueError(f"retry_delay_ms can't be negative, but is {retry_delay_ms}")
-        fetcher, running = self._running(), set[asyncio.Task[None]]()
-        idle_s, fetcher.idle_s = _idle_s(idle_timeout_ms), 0
+        rules, idle_s = Rules.of(concurrency, retry_delay_ms, outage_ms, stop_timeout_ms), _idle_s(idle_timeout_ms)
+        fetcher = self._running()
+        self._cluster.check_caller()
 
-        def start(record: Record, hold: Hold) -> None:
-            def end(task: asyncio.Task[None]) -> None:
-                running.discard(task)
-                fetcher.idle_s = 0
-                self._answer(hold, Answer.RELEASE)  # it has none if the task was cancelled
-                fetcher.notify()
-
-            hold.is_kept = True
-            task = asyncio.create_task(self._handle(handle, record, hold, retry_delay_ms / 1000))
-            running.add(task)
-            task.add_done_callback(end)
-
-        try:
-            while True:
-                if len(running) >= concurrency:
-                    await fetcher.change()
-                elif taken := await fetcher.take(min(concurrency - len(running), MAX_RECORDS), idle_s=idle_s):
-                    for each in taken:
-                        start(*each)
-                    await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
-                elif running:
-                    fetcher.idle_s = 0
-                else:
-                    break
-                self._failures, self._failure_count = [], 0
-        finally:
-            async with self._closing:  # a handler may be closing the consumer, and must not be cancelled before that
-                pass
-            for task in running:
-                task.cancel()
-            if running:
-                await asyncio.wait(running)
-        await fetcher.flush()
-        self._failures, self._failure_count = [], 0
-
-    async def _handle(
-        self, handle: Callable[[ShareRecord[K, V]], Awaitable[object]], record: Record, hold: Hold, delay_s: float
-    ) -> None:
-        fetcher = self._fetcher
-        assert fetcher is not None
-        try:
+        async def handle_one(record: Record, hold: Hold) -> None:
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
                 await _awaitable(handle(held(self._deserializers.of_one(record), hold)))
-        except WrongHandler as error:  # each record would fail, until the group has given all of them up
-            fetcher.raise_later(error)
-        except (Exception, asyncio.CancelledError) as error:
-            if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
-                raise
-            log.warning(
-                "handling %s failed in delivery %d: %r", hold, hold.delivery_count, described(error), exc_info=error
-            )
-            if hold.answer is None:
-                doubled_s = delay_s * 2 ** min(hold.delivery_count - 1, MAX_DOUBLINGS)
-                await asyncio.sleep(min(doubled_s, max(delay_s, LAST_RETRY_S)))
-            self._answer(hold, Answer.RELEASE)
-        else:
-            self._answer(hold, Answer.ACCEPT)
 
-    def _answer(self, hold: Hold, answer: Answer) -> None:
-        if hold.answer is None and self._fetcher is not None and not self._is_closed:
-            self._fetcher.acknowledge(hold, answer)
+        self._workers.add(worker := Worker(fetcher, handle_one, rules))
+        if self._is_stop_due:
+            self._is_stop_due = False
+            worker.stop()
+        try:
+            await worker.run(idle_s, self._closing)
+            await fetcher.flush()
+        finally:
+            self._failures, self._failure_count = [], 0
+            self._workers.remove(worker)
+            worker.has_ended.set()
+
+    def stop_processing(self) -> None:
+        """Make `process` take no more records, and return once its handlers have finished. This doesn't wait.
+
+        If `process` isn't running, its next call returns at once. Use it for SIGTERM:
+        ``loop.add_signal_handler(signal.SIGTERM, consumer.stop_processing)``.
+        """
+        self._cluster.check_caller()
+        self._is_stop_due = not self._workers
+        for worker in self._workers:
+            worker.stop()
+
+    async def _finish_processing(self) -> None:
+        """Stop `process`, and wait for it, unless that would wait for the caller."""
+        if IN_HANDLER.get() not in self._workers:
+            self.stop_processing()
+            for worker in list(self._workers):
+                await worker.has_ended.wait()
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that this consumer takes records from. Other members may have them too."""
@@ -393,6 +389,11 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         if fetcher.failure is not None:
             raise fetcher.failure
         return fetcher
+
+
+def _is_callers(hold: Hold, answer: Answer) -> bool:
+    """Whether the caller has asked for this acknowledgement. `process` renews the locks of its records by itself."""
+    return hold.is_with_caller if answer is Answer.RENEW else not hold.is_automatic
 
 
 def _awaitable(result: object) -> Awaitable[object]:

@@ -1,7 +1,7 @@
 """Acquires a share consumer's records from the leaders, and sends its acknowledgements.
 
 A fetched record is locked, and nobody else can work on it. So nothing is fetched ahead: only while a caller waits, only
-as many records as it wants, and from one leader at a time. Giving a surplus back would count as a delivery.
+as many records as it wants, and from one leader at a time. Kafka would count a surplus as delivered.
 """
 
 from __future__ import annotations
@@ -11,21 +11,22 @@ import contextlib
 import logging
 import math
 from collections import deque
-from collections.abc import Container, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
 from walrusmq.client.background_jobs import BackgroundJobs, watched
 from walrusmq.client.cluster import Cluster
+from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import BrokerError, ClientError, Closed, ConnectError, Unreadable
 from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.outages import Outages
 from walrusmq.client.reconciliation import Assigned
 from walrusmq.client.records import Record
-from walrusmq.client.share_member import ShareMember
-from walrusmq.client.share_records import Answer, Hold, acquired_in
+from walrusmq.client.share_member import HEARTBEATS, ShareMember
+from walrusmq.client.share_records import Answer, Hold, Limit, Unpacker
 from walrusmq.client.share_session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
@@ -43,7 +44,9 @@ LINGER_S = 0.005
 TICK_S = 0.1
 """How often locks are checked, and how long a leader or a partition rests after an error."""
 UNCLAIMED_S = 1.0
-"""Records that arrive for a caller that was cancelled wait this long for the next one. Then they are released."""
+"""Records that arrive for a caller that was cancelled wait this long for the next one. Then they are put back."""
+MAX_RECORDS = 10_000
+"""No broker lets a group lock more records of one partition."""
 MAX_ACQUIRED = 1_000_000
 """No leader locks more offsets in one fetch. A wrong range must not fill the memory."""
 
@@ -68,7 +71,14 @@ class Link:
 class ShareFetcher:
     """Keeps a session with each leader. All requests run in tasks of its own, so a cancelled caller breaks none."""
 
-    def __init__(self, cluster: Cluster, member: ShareMember, report: Report, timeout_s: float | None) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        member: ShareMember,
+        report: Report,
+        limit: Callable[[], Awaitable[Limit]],
+        timeout_s: float | None,
+    ) -> None:
         self.failure: BaseException | None = None
         """The error that stopped the fetching."""
         self.outages = Outages(timeout_s, self.end)
@@ -77,6 +87,11 @@ class ShareFetcher:
         self._cluster = cluster
         self._member = member
         self._report = report
+        self._limit = limit
+        self._unpacker = Unpacker()
+        self._is_closed = False
+        self._unassigned_s = 0.0
+        """For how long callers have waited while the group gave this member no partition."""
         self._loop = asyncio.get_running_loop()
         self._links: dict[int, Link] = {}
         self._arrived: deque[tuple[Record, Hold]] = deque()
@@ -134,9 +149,15 @@ class ShareFetcher:
         self._check()
 
     async def take(
-        self, max_records: int, timeout_s: float = math.inf, idle_s: float = math.inf
+        self,
+        max_records: int,
+        timeout_s: float = math.inf,
+        idle_s: float = math.inf,
+        *,
+        only: Assigned | None = None,
+        is_wanted: Callable[[], bool] = lambda: True,
     ) -> list[tuple[Record, Hold]]:
-        """Wait for up to this many records. Each leader is asked at least once. Raises a ClientError."""
+        """Wait for up to this many records. While they are wanted, each leader is asked. Raises a ClientError."""
         self._cluster.check_caller()
         began = perf_counter()
         while True:
@@ -147,7 +168,11 @@ class ShareFetcher:
             self._check()
             if self._fetching is not None and not self._fetching.done():  # another caller was quicker
                 continue
+            if not is_wanted():
+                return []
             leaders, left_s = self._leaders(), began + timeout_s - perf_counter()
+            if only is not None:
+                leaders = {node_id: {only: own[only]} for node_id, own in leaders.items() if only in own}
             links = [self._links[node_id] for node_id in leaders if node_id in self._links]
             link = min(links, key=lambda each: each.fetched_at, default=None)
             is_asking = link is not None and link.fetched_at < began
@@ -174,9 +199,18 @@ class ShareFetcher:
     async def _wait_for_change(self, timeout_s: float) -> None:
         if is_frozen(self._loop):
             raise cannot_wait("no partition can be read at the moment")
+        began = perf_counter()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(min(timeout_s, TICK_S)):
                 await self._change.wait()
+        if self._member.assigned or HEARTBEATS in self.outages:
+            return
+        waited_s = perf_counter() - began
+        if self._unassigned_s < SILENCE_S <= self._unassigned_s + waited_s:
+            topics = ", ".join(sorted(self._member.topics))
+            log.warning("share group %s has no partition for this consumer: is %s deleted?", self._member.group, topics)
+        self._unassigned_s += waited_s
+        self.idle_s += waited_s
 
     def _leaders(self) -> Leaders:
         """The partitions to fetch from, by leader. This starts the lookups and connections that the others need."""
@@ -264,7 +298,9 @@ class ShareFetcher:
                 for assigned in partitions:
                     self._suffer(assigned, error)
                 return
-            self.idle_s += wait_s
+            self.idle_s, self._unassigned_s = self.idle_s + wait_s, 0
+            told = [each.delivery_limit for part in parts.values() for each in part.acquired_records[:1]]
+            limit = Limit(told[0], is_known=True, can_put_back=True) if told and told[0] > 0 else None
             for assigned, where in partitions.items():
                 part = parts.get(assigned)
                 if part is not None and part.error_code:
@@ -274,25 +310,28 @@ class ShareFetcher:
                     continue
                 self._recover(assigned)
                 if part is not None and part.acquired_records:
-                    self._acquire(link, assigned, where, part)
+                    limit = limit or await self._limit()
+                    self._acquire(link, assigned, where, part, limit)
         self._send_soon(link)
 
-    def _acquire(self, link: Link, assigned: Assigned, where: TopicPartition, part: Any) -> None:
+    def _acquire(self, link: Link, assigned: Assigned, where: TopicPartition, part: Any, limit: Limit) -> None:
         session, ranges = link.session, part.acquired_records
         if not 0 < sum(max(each.last_offset + 1 - each.first_offset, 0) for each in ranges) <= MAX_ACQUIRED:
             raise BrokerError(ErrorCode.UNKNOWN_SERVER_ERROR, f"reading {where}", "the acquired offsets make no sense")
         counts = {at: each.delivery_count for each in ranges for at in range(each.first_offset, each.last_offset + 1)}
         self.idle_s, self._arrived_at, link.had_records = 0, perf_counter(), True
-        holds = session.acquire(assigned, where, counts, link.fetched_at, self._arrived_at)
+        holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
         rest = Answer.GAP
         try:
-            for record in acquired_in(memoryview(part.records or b""), where, holds):
+            for record in self._unpacker.acquired_in(memoryview(part.records or b""), where, holds):
                 self._arrived.append((record, holds.pop(record.offset)))
         except KafkaError as error:  # another worker may be able to read them, such as one that has the codec
             rest = Answer.RELEASE
             self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
         for hold in holds.values():
             session.acknowledge(hold, rest)
+        if self._links.get(link.node_id) is not link:  # its connection was lost while we asked for the limit
+            session.end(session.connection.lost or Closed("the consumer is closed"))
 
     async def _exchange(self, link: Link, request: Any, sent: Sent, wait_s: float = 0) -> tuple[Any, dict[Any, Any]]:
         """Send a session's next request. An error of the whole request ends the session, and is raised."""
@@ -321,6 +360,18 @@ class ShareFetcher:
             if link.session is hold.session:
                 self._send_soon(link)
 
+    def answer(self, hold: Hold, answer: Answer) -> None:
+        """Answer in the caller's place, unless the record has its answer, or has left with the consumer."""
+        if hold.answer is None and not self._is_closed:
+            hold.is_automatic = True
+            self.acknowledge(hold, answer)
+
+    def put_back_all(self) -> None:
+        """The program is ending for a reason that has nothing to do with its records."""
+        for link in self._links.values():
+            for hold in list(link.session.holds.values()):
+                self.answer(hold, Answer.PUT_BACK)
+
     def _send_soon(self, link: Link) -> None:
         def send() -> None:
             link.linger = None
@@ -346,11 +397,17 @@ class ShareFetcher:
 
     async def _tend(self) -> None:
         while True:
-            await asyncio.sleep(TICK_S)
+            try:
+                await asyncio.sleep(TICK_S)
+            except asyncio.CancelledError:
+                holds = (hold for link in self._links.values() for hold in link.session.holds.values())
+                if not self._is_closed and (answered := [each for each in holds if each.answer is not None]):
+                    log.error("the consumer ends without close(), so its answer for %s may be lost", answered[0])
+                raise
             now = perf_counter()
             while self._arrived and now - self._arrived_at >= UNCLAIMED_S:
                 if (hold := self._arrived.popleft()[1]).lost is None:
-                    self.acknowledge(hold, Answer.RELEASE)
+                    self.answer(hold, Answer.PUT_BACK)
             for link in list(self._links.values()):
                 if (lost := link.session.connection.lost) is not None:
                     self._drop(link, lost)
@@ -361,6 +418,7 @@ class ShareFetcher:
     async def close(self, why: Closed) -> None:
         """Send the last acknowledgements, and end the sessions. That releases the other records."""
         self.end(why)
+        self._is_closed = True
         self._tending.cancel()
         self._jobs.cancel()
         self._arrived.clear()
@@ -374,6 +432,11 @@ class ShareFetcher:
                 log.error("%s", self._error)
 
     async def _close(self, link: Link, why: Closed) -> None:
+        async with link.turn:
+            for hold in link.session.holds.values():
+                if hold.answer is None and not hold.is_with_caller:
+                    hold.is_automatic = True
+                    link.session.acknowledge(hold, Answer.PUT_BACK)
         await self._send(link)
         async with link.turn:
             link.session.abandon(why)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from uuid import uuid4
 
 from walrusmq.client.cluster import Cluster
@@ -33,12 +33,16 @@ log = logging.getLogger("walrusmq.client")
 class ShareMember:
     """A consumer's identity in its share group, and its assignment."""
 
-    def __init__(self, cluster: Cluster, group: str, topics: frozenset[str]) -> None:
+    def __init__(
+        self, cluster: Cluster, group: str, topics: frozenset[str], prepare: Callable[[], Awaitable[None]]
+    ) -> None:
+        """``prepare`` is called before each join."""
         self.group = group
         self.topics = topics
         self.member_id = str(uuid4())
         self.assigned: frozenset[Assigned] = frozenset()
         self._cluster = cluster
+        self._prepare = prepare
         self._epoch = JOIN
         self._interval_s = RETRY_S
 
@@ -104,6 +108,8 @@ class ShareMember:
 
     async def _send(self, epoch: int) -> ShareGroupHeartbeatResponse:
         """Each heartbeat has the subscription, and is answered with the assignment. So no lost response matters."""
+        if epoch == JOIN:
+            await self._prepare()
         request = ShareGroupHeartbeatRequest(
             group_id=self.group,
             member_id=self.member_id,

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from walrusmq.client.connection import Connection
 from walrusmq.client.decoding import decode_records
@@ -20,6 +20,9 @@ from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import unpack
 from walrusmq.runtime.clock import perf_counter
 
+MAX_KEPT_BYTES = 16 << 20
+"""The limit on the unpacked batches that a consumer keeps between two fetches."""
+
 
 class Answer(IntEnum):
     """The types of acknowledgements. A gap is an offset without a record, such as a transaction's marker."""
@@ -29,6 +32,18 @@ class Answer(IntEnum):
     RELEASE = 2
     REJECT = 3
     RENEW = 4
+    PUT_BACK = 5
+    """It is sent as a release, with a field of our own that asks the leader not to count the delivery."""
+
+
+class Limit(NamedTuple):
+    """How often a group hands out a record."""
+
+    deliveries: int = 5
+    is_known: bool = False
+    """If not, ``deliveries`` is Kafka's default."""
+    can_put_back: bool = False
+    """Whether the leader knows `Answer.PUT_BACK`. To others, it is a release."""
 
 
 class Session(Protocol):
@@ -36,7 +51,6 @@ class Session(Protocol):
 
     member_id: str
     connection: Connection
-    lock_s: float
 
     def acknowledge(self, hold: Hold, answer: Answer) -> None: ...
 
@@ -53,12 +67,21 @@ class Hold:
     where: TopicPartition
     offset: int
     delivery_count: int
+    limit: Limit
+    lock_s: float
+    """How long the lock lasts. A change of the group's config applies from the next renewal on."""
     locked_at: float
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float
     """The broker's timer ends no later."""
     answer: Answer | None = None
     """What became of the record. A renewal isn't an answer."""
+    is_automatic: bool = False
+    """Whether the client has chosen that answer. If it fails, that is only logged."""
+    is_with_caller: bool = False
+    """Whether the caller has got the record outside ``process``, and must answer it."""
+    is_reported: bool = False
+    """Whether the log says that the record is given up."""
     is_renewing: bool = False
     is_kept: bool = False
     """Whether the lock is renewed automatically."""
@@ -70,6 +93,11 @@ class Hold:
     """When it was acquired, or last logged as held for long."""
     lost: ClientError | None = None
     """Why the lock has ended without an answer."""
+
+    @property
+    def is_last(self) -> bool:
+        """Whether the group gives the record up unless this delivery succeeds."""
+        return self.delivery_count >= self.limit.deliveries
 
     def __str__(self) -> str:
         return f"{self.where} at offset {self.offset}"
@@ -88,7 +116,7 @@ class ShareRecord(Record[K, V]):
         hold = self._hold
         if hold is None or hold.answer is not None or hold.lost is not None or hold.session.connection.lost is not None:
             return False
-        return not hold.is_doubtful and perf_counter() < hold.locked_at + hold.session.lock_s
+        return not hold.is_doubtful and perf_counter() < hold.locked_at + hold.lock_s
 
     def __getstate__(self) -> dict[str, int]:
         """A copy, such as one for another process, leaves the lock behind."""
@@ -106,21 +134,54 @@ def held(record: Record[Any, Any], hold: Hold) -> ShareRecord[Any, Any]:
     return result
 
 
-def acquired_in(data: memoryview, where: TopicPartition, offsets: Collection[int]) -> Iterator[Record]:
-    """The records with these offsets. A leader sends whole batches, which may have others too. Raises KafkaError."""
-    at, first, last = 0, min(offsets), max(offsets)
-    while at < len(data):
-        header = parse_header(data, at)
-        if header.magic != CURRENT_MAGIC or not HEADER_BYTES <= header.size_bytes <= len(data) - at:
-            raise CorruptMessage("the batch's header is damaged")
-        batch, at = data[at : at + header.size_bytes], at + header.size_bytes
-        if header.last_offset < first:
-            continue
-        header, body = unpack(batch, MAX_UNPACKED_BYTES)  # the checksum also covers the mark of a control batch
-        for records in () if header.is_control else decode_records(*where, header, body):
-            if records[-1].offset >= first:
-                yield from (record for record in records if record.offset in offsets)
-            if records[-1].offset >= last:
+@dataclass(slots=True)
+class _Rest:
+    """What is left of an unpacked batch."""
+
+    header: bytes
+    size_bytes: int
+    chunks: Iterator[list[Record]]
+    records: list[Record] = field(default_factory=list)
+    """The chunk that was decoded last."""
+
+
+class Unpacker:
+    """A leader sends a whole batch for each few of its records. So the rest of a partition's last batch is kept."""
+
+    def __init__(self) -> None:
+        self._rests: dict[TopicPartition, _Rest] = {}
+
+    def acquired_in(self, data: memoryview, where: TopicPartition, offsets: Collection[int]) -> Iterator[Record]:
+        """The records with these offsets. Raises KafkaError."""
+        at, first, last = 0, min(offsets), max(offsets)
+        while at < len(data):
+            header = parse_header(data, at)
+            if header.magic != CURRENT_MAGIC or not HEADER_BYTES <= header.size_bytes <= len(data) - at:
+                raise CorruptMessage("the batch's header is damaged")
+            batch, at = data[at : at + header.size_bytes], at + header.size_bytes
+            if header.last_offset < first:
+                continue
+            rest = self._rest_of(batch, where, first)
+            while rest.records:
+                if rest.records[-1].offset >= first:
+                    yield from (record for record in rest.records if record.offset in offsets)
+                if rest.records[-1].offset >= last:
+                    break
+                rest.records = next(rest.chunks, [])
+            if header.last_offset > last:
+                self._keep(where, rest)
+            if header.last_offset >= last:
                 return
-        if header.last_offset >= last:
-            return
+
+    def _rest_of(self, batch: memoryview, where: TopicPartition, first: int) -> _Rest:
+        rest, mark = self._rests.pop(where, None), bytes(batch[:HEADER_BYTES])  # it has the offset and the checksum
+        if rest is not None and rest.header == mark and rest.records and rest.records[0].offset <= first:
+            return rest
+        header, body = unpack(batch, MAX_UNPACKED_BYTES)  # the checksum also covers the mark of a control batch
+        chunks = iter(()) if header.is_control else decode_records(*where, header, body)
+        return _Rest(mark, len(body), chunks, next(chunks, []))
+
+    def _keep(self, where: TopicPartition, rest: _Rest) -> None:
+        self._rests[where] = rest
+        while sum(each.size_bytes for each in self._rests.values()) > MAX_KEPT_BYTES:
+            del self._rests[next(iter(self._rests))]

@@ -14,7 +14,7 @@ from walrusmq.client.connection import Connection
 from walrusmq.client.errors import BrokerError, ClientError, counted
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.reconciliation import Assigned
-from walrusmq.client.share_records import Answer, Hold
+from walrusmq.client.share_records import Answer, Hold, Limit
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
@@ -87,6 +87,8 @@ class ShareSession:
         for hold in [each for each in self.holds.values() if each.answer is None]:
             hold.lost = why
             self._forget(hold)
+            if hold.is_last:
+                self._report_given_up(hold, "the consumer was closed in its last delivery")
 
     def tend(self, now: float) -> None:
         """Renew the locks that are kept, and give up those that have expired."""
@@ -96,8 +98,8 @@ class ShareSession:
                 continue
             if now >= hold.expires_at:
                 expired.append(hold)
-            elif hold.is_kept and now >= max(hold.locked_at + self.lock_s * RENEW_AT, hold.next_renewal_at):
-                hold.next_renewal_at = now + self.lock_s * RETRY_RENEWAL_AT
+            elif hold.is_kept and now >= max(hold.locked_at + hold.lock_s * RENEW_AT, hold.next_renewal_at):
+                hold.next_renewal_at = now + hold.lock_s * RETRY_RENEWAL_AT
                 self.acknowledge(hold, Answer.RENEW)
                 if now >= hold.noted_at + LONG_HOLD_S:
                     hold.noted_at = now
@@ -114,6 +116,8 @@ class ShareSession:
         for hold in holds:
             hold.lost = why
             del self.holds[hold.assigned, hold.offset]
+            if hold.is_last and hold.answer is None:
+                self._report_given_up(hold, f"the lock of its last delivery is lost ({why})", is_sure=False)
         if unanswered := [hold for hold in holds if hold.answer is None]:
             what = f"{counted(len(unanswered), 'record')} that had no answer yet, from {unanswered[0]}"
             log.warning("the consumer of share group %s no longer holds %s: %s", self._group, what, why)
@@ -125,8 +129,18 @@ class ShareSession:
                 hold.is_kept &= why.is_retriable
             else:
                 self._forget(hold)
+                if answer is Answer.REJECT or (hold.is_last and answer is not Answer.GAP):
+                    self._report_given_up(hold, f"its last answer wasn't confirmed ({why})", is_sure=False)
         if failed := [each for each in acknowledgements if each.answer is not Answer.GAP]:
             self._report(failed, why)
+
+    def _report_given_up(self, hold: Hold, why: str, *, is_sure: bool = True) -> None:
+        if not hold.is_reported:
+            hold.is_reported, is_rejected = True, hold.answer is Answer.REJECT
+            verb = "has" if is_sure and (is_rejected or hold.limit.is_known) else "may have"
+            level = logging.WARNING if is_rejected else logging.ERROR
+            what = f"{hold} in delivery {hold.delivery_count}"
+            log.log(level, "share group %s %s given up %s: %s", self._group, verb, what, why)
 
     def _forget(self, hold: Hold) -> None:
         if self.holds.get((hold.assigned, hold.offset)) is hold:
@@ -166,7 +180,7 @@ class ShareSession:
                 partitions=[
                     share_fetch.FetchPartition(
                         partition_index=number,
-                        acknowledgement_batches=_ranges(sent.get((topic_id, number), ()), share_fetch),
+                        acknowledgement_batches=_ranges(sent.get((topic_id, number), ())),
                     )
                     for number in numbers
                 ],
@@ -189,6 +203,7 @@ class ShareSession:
             batch_size=max(max_records, 1),
             share_acquire_mode=RECORD_LIMIT,
             topics=topics,
+            include_limit=True,
             forgotten_topics_data=forgotten,
         )
         return request, sent
@@ -202,7 +217,7 @@ class ShareSession:
         for topic_id, numbers in _by_topic(sent).items():
             partitions = [
                 share_acknowledge.AcknowledgePartition(
-                    partition_index=number, acknowledgement_batches=_ranges(sent[topic_id, number], share_acknowledge)
+                    partition_index=number, acknowledgement_batches=_ranges(sent[topic_id, number])
                 )
                 for number in numbers
             ]
@@ -237,17 +252,30 @@ class ShareSession:
         for hold, answer in acknowledgements:
             if answer is Answer.RENEW:
                 hold.is_renewing = hold.is_doubtful = False
-                hold.locked_at, hold.expires_at = sent_at, now + self.lock_s
-            else:
-                self._forget(hold)
+                hold.locked_at, hold.expires_at, hold.lock_s = sent_at, now + self.lock_s, self.lock_s
+                continue
+            self._forget(hold)
+            is_spent = answer is Answer.RELEASE or (answer is Answer.PUT_BACK and not hold.limit.can_put_back)
+            if answer is Answer.REJECT:
+                self._report_given_up(hold, "it was rejected")
+            elif is_spent and hold.is_last:
+                self._report_given_up(hold, "it has no delivery left")
 
     def acquire(
-        self, assigned: Assigned, where: TopicPartition, counts: Mapping[int, int], sent_at: float, now: float
+        self,
+        assigned: Assigned,
+        where: TopicPartition,
+        counts: Mapping[int, int],
+        limit: Limit,
+        sent_at: float,
+        now: float,
     ) -> dict[int, Hold]:
         """Hold these offsets, each with its delivery count. If one was held already, that lock has expired."""
         self._lose([self.holds[assigned, each] for each in counts if (assigned, each) in self.holds], _lock_expired())
         holds = {
-            offset: Hold(self, assigned, where, offset, count, sent_at, now + self.lock_s, noted_at=now)
+            offset: Hold(
+                self, assigned, where, offset, count, limit, self.lock_s, sent_at, now + self.lock_s, noted_at=now
+            )
             for offset, count in counts.items()
         }
         self.holds.update(((assigned, offset), hold) for offset, hold in holds.items())
@@ -273,16 +301,19 @@ def _by_topic(partitions: Iterable[Assigned]) -> dict[bytes, list[int]]:
     return topics
 
 
-def _ranges(acknowledgements: Iterable[Acknowledgement], messages: Any) -> list[Any]:
-    """Join neighbours with the same answer. Each of the two requests declares its own class for a range."""
-    ranges: list[Any] = []
+def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.AcknowledgementBatch]:
+    """Join neighbours with the same answer."""
+    ranges: list[share_fetch.AcknowledgementBatch] = []
+    before = None
     for hold, answer in acknowledgements:
-        if ranges and ranges[-1].last_offset + 1 == hold.offset and ranges[-1].acknowledge_types[0] == answer:
+        if answer is before and ranges[-1].last_offset + 1 == hold.offset:
             ranges[-1].last_offset = hold.offset
         else:
+            is_put_back, before = answer is Answer.PUT_BACK, answer
+            kinds = [int(Answer.RELEASE if is_put_back else answer)]
             ranges.append(
-                messages.AcknowledgementBatch(
-                    first_offset=hold.offset, last_offset=hold.offset, acknowledge_types=[answer.value]
+                share_fetch.AcknowledgementBatch(
+                    first_offset=hold.offset, last_offset=hold.offset, acknowledge_types=kinds, is_put_back=is_put_back
                 )
             )
     return ranges

@@ -7,7 +7,7 @@ import contextvars
 import inspect
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, TypeVar
 
 from walrusmq.client.errors import Closed, WrongHandler
@@ -44,16 +44,17 @@ def process_in_threads(
     consumer: ShareConsumer[Any, Any],
     run: Callable[[Coroutine[Any, Any, None]], None],
     handle: Callable[[ShareRecord[Any, Any]], object],
-    concurrency: int,
-    retry_delay_ms: int,
-    idle_timeout_ms: int | None,
+    **rules: Any,
 ) -> None:
     """A share consumer's ``process``. If ``run`` is interrupted, the handlers in progress keep their records."""
     is_running = threading.Lock()
+    calls: set[Future[None]] = set()
 
     async def in_thread(record: ShareRecord[Any, Any]) -> None:
         context = contextvars.copy_context()
-        call = asyncio.wrap_future(threads.submit(lambda: context.run(call_in_thread, handle, record)))
+        calls.add(future := threads.submit(lambda: context.run(call_in_thread, handle, record)))
+        future.add_done_callback(calls.discard)
+        call = asyncio.wrap_future(future)
         try:
             await asyncio.shield(call)
         except asyncio.CancelledError:
@@ -63,15 +64,16 @@ def process_in_threads(
 
     async def work() -> None:
         with is_running:
-            await consumer.process(
-                in_thread, concurrency=concurrency, retry_delay_ms=retry_delay_ms, idle_timeout_ms=idle_timeout_ms
-            )
+            await consumer.process(in_thread, **rules)
 
-    with ThreadPoolExecutor(max(concurrency, 1)) as threads:
-        try:
-            run(work())
-        except Closed:
+    threads = ThreadPoolExecutor(max(rules["concurrency"], 1))
+    try:
+        run(work())
+    except Closed:  # a handler has closed the consumer
+        wait(calls.copy(), rules["stop_timeout_ms"] / 1000)
+        raise
+    except BaseException:
+        with is_running:  # the last answers must come before the program closes the consumer
             raise
-        except BaseException:
-            with is_running:  # the last answers must come before the program closes the consumer
-                raise
+    finally:
+        threads.shutdown(wait=not calls)

@@ -172,8 +172,8 @@ class Controls(Contents):
         for host in self._open_hosts():
             host.forget_faults()
         self._ask_leaders(abort_transactions, of_topic(TRANSACTIONS_TOPIC))
+        self._ask(lambda node: delete_group_configs(node.services))  # first: a worker sets them when it joins again
         self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
-        self._ask(lambda node: delete_group_configs(node.services))
         self._ask(lambda node: delete_quotas(node.services))
         self._ask(lambda node: delete_topics(node.services))
 

@@ -152,10 +152,11 @@ class World:
         verdicts = {at: self.chance.choice(list(Verdict)) for at in sorted(offsets)}
         batches: list[AcknowledgementBatch] = []
         for at, verdict in verdicts.items():
-            if not batches or batches[-1].last_offset != at - 1:
-                batches.append(AcknowledgementBatch(first_offset=at))
+            is_put_back = verdict is Verdict.PUT_BACK
+            if not batches or (batches[-1].last_offset, batches[-1].is_put_back) != (at - 1, is_put_back):
+                batches.append(AcknowledgementBatch(first_offset=at, is_put_back=is_put_back))
             batches[-1].last_offset = at
-            batches[-1].acknowledge_types.append(verdict)
+            batches[-1].acknowledge_types.append(Verdict.RELEASE if is_put_back else verdict)
         acknowledgements = acknowledgements_of(batches, has_renewals=True)
         if any(at >= model.start and at not in held for at in offsets):
             with pytest.raises((InvalidRecordState, InvalidRequest)):
@@ -165,7 +166,8 @@ class World:
         for at in offsets.intersection(held):
             if verdicts[at] is Verdict.RENEW:
                 model.entries[at].expires_ms = self.now_ms + self.rules.lock_ms
-            elif verdicts[at] is Verdict.RELEASE:
+            elif verdicts[at] in (Verdict.RELEASE, Verdict.PUT_BACK):
+                model.entries[at].deliveries -= verdicts[at] is Verdict.PUT_BACK
                 model.give_back(at)
             else:
                 model.finish(at, State.REJECTED if verdicts[at] is Verdict.REJECT else State.DONE)

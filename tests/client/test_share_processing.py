@@ -1,0 +1,324 @@
+"""No job is given up in silence, or for another's fault."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+import sys
+import threading
+from collections import Counter
+
+import pytest
+from support.waiting import PROCESS_PATIENCE_S, eventually, until
+
+from walrusmq import Admin, Producer, ShareConsumer, blocking
+from walrusmq.client import share_processing, share_records, share_session
+from walrusmq.client.share_processing import Rules
+from walrusmq.client.share_session import ShareSession
+
+QUICK = {"retry_delay_ms": 0, "idle_timeout_ms": 1}
+QUICK_HEARTBEATS = pytest.mark.walrus(group_share_heartbeat_interval_ms=100, group_share_min_heartbeat_interval_ms=100)
+
+
+class Fatal(BaseException):
+    """As those of pytest.fail and pytest.skip."""
+
+
+@pytest.fixture(params=["own fields", "Kafka's fields"])
+def has_own_fields(request, monkeypatch):
+    """Without them, the broker acts as Kafka does."""
+    if request.param == "own fields":
+        return True
+    fetch_request, ranges = ShareSession.fetch_request, share_session._ranges
+
+    def plain_request(*arguments):
+        request, sent = fetch_request(*arguments)
+        request.include_limit = False
+        return request, sent
+
+    def plain_ranges(acknowledgements):
+        for each in (found := ranges(acknowledgements)):
+            each.is_put_back = False
+        return found
+
+    monkeypatch.setattr(ShareSession, "fetch_request", plain_request)
+    monkeypatch.setattr(share_session, "_ranges", plain_ranges)
+    return False
+
+
+def worker(walrus, kind=ShareConsumer, **settings):
+    return kind(walrus.bootstrap_servers, "jobs", group="g", auto_offset_reset="earliest", **settings)
+
+
+def fill(walrus, *values):
+    for value in values:
+        walrus.send("jobs", str(value))
+
+
+async def configure(walrus, name, value):
+    async with Admin(walrus.bootstrap_servers) as admin:
+        await admin.alter_group_configs("g", {name: value})
+
+
+@pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, GeneratorExit, Fatal])
+async def test_what_is_no_exception_ends_process_and_uses_up_no_delivery(walrus, kind):
+    fill(walrus, "fatal", "beside it", "later")
+    begun = []
+
+    async def handle(job):
+        begun.append(job.offset)
+        await until(lambda: job.offset == 0 and len(begun) == 2)
+        raise kind
+
+    async with worker(walrus) as consumer:
+        with pytest.raises(kind):
+            await consumer.process(handle, concurrency=2)
+    assert (begun, walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == ([0, 1], 3, {})
+
+
+@pytest.mark.parametrize("way", ["process", "loop"])
+def test_exiting_a_blocking_worker_uses_up_no_delivery(walrus, way):
+    fill(walrus, *range(3))
+    with pytest.raises(SystemExit), worker(walrus, blocking.ShareConsumer) as consumer:
+        consumer.process(sys.exit) if way == "process" else sys.exit(consumer.getone())
+    assert (walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == (3, {})
+
+
+async def test_a_job_on_its_last_delivery_runs_alone(walrus, has_own_fields, monkeypatch, caplog):
+    monkeypatch.setattr(share_processing, "SILENCE_S", 0)
+    await configure(walrus, "share.delivery.count.limit", "3")
+    fill(walrus, "slow", "bad", "bad", *range(6))
+    running, alone = set(), []
+
+    async def handle(job):
+        running.add(job)
+        try:
+            if job.value == b"slow":
+                await until(lambda: "must run alone, and waits for the handler of jobs-0 at offset 0" in caplog.text)
+                if has_own_fields:  # if this job killed the worker now, the other would still have its last delivery
+                    await until(lambda: walrus.delivery_counts("g", "jobs").get(1) == 2)
+            await asyncio.sleep(0.02)
+            if job.delivery_count == 3:
+                alone.append(len(running) == 1)
+            if job.value == b"bad":
+                raise ValueError
+        finally:
+            running.remove(job)
+
+    async with worker(walrus) as consumer:
+        await consumer.process(handle, concurrency=4, **QUICK)
+    assert (alone, walrus.lag("g")) == ([True, True], 0)
+    for offset in (1, 2):
+        assert caplog.text.count(f"share group g has given up jobs-0 at offset {offset} in delivery 3") == 1
+
+
+@pytest.mark.parametrize("way", ["release", "reject", "close", "lose"])
+async def test_each_way_of_giving_a_job_up_is_logged(walrus, has_own_fields, way, caplog):
+    await configure(walrus, "share.delivery.count.limit", "2")
+    fill(walrus, "a")
+    async with worker(walrus) as consumer:
+        consumer.release(await consumer.getone())
+        job = await consumer.getone()
+        assert "given up" not in caplog.text
+        if way == "lose":
+            job._hold.session.connection.close()
+            await until(lambda: "given up" in caplog.text)
+        elif way != "close":
+            getattr(consumer, way)(job)
+    assert caplog.text.count("given up jobs-0 at offset 0 in delivery 2") == 1
+    await until(lambda: walrus.lag("g") == 0)
+
+
+@pytest.mark.parametrize("limit", [2, 5, 10])
+def test_by_default_a_job_waits_for_a_minute_before_its_last_delivery(limit):
+    rules = Rules.of(1, share_processing.DEFAULT_RETRY_DELAY_MS, None, 0)
+    delays = [rules.delay_s(count, limit) for count in range(1, limit)]
+    assert (delays == sorted(delays), delays[-1]) == (True, 60)
+    assert Rules.of(1, 10, None, 0).delay_s(4, 5) == 0.08
+
+
+@pytest.mark.parametrize("outage_ms", [1000, pytest.param(None, marks=[pytest.mark.soak, pytest.mark.timeout(300)])])
+async def test_an_outage_of_the_handler_loses_no_job_and_leaves_most_untouched(walrus, outage_ms):
+    fill(walrus, *range(200))
+    loop, done, tried, ends_at = asyncio.get_running_loop(), Counter(), set(), []
+
+    async def handle(job):
+        ends_at[:] = ends_at or [loop.time() + (outage_ms or 60_000) / 1000]
+        if loop.time() < ends_at[0]:
+            tried.add(job.offset)
+            raise ConnectionError
+        done[job.offset] += 1
+
+    how = {"retry_delay_ms": 1, "outage_ms": outage_ms} if outage_ms else {}
+    async with worker(walrus) as consumer:
+        await consumer.process(handle, concurrency=8, idle_timeout_ms=1, **how)
+    assert done == Counter(range(200))
+    assert len(tried) < 100
+
+
+async def test_a_job_that_waits_for_its_retry_holds_up_no_other(walrus, monkeypatch):
+    monkeypatch.setattr(share_processing, "PROBE_S", 0.01)
+    fill(walrus, "bad", "good")
+
+    async def handle(job):
+        if job.value == b"bad":
+            raise ValueError
+        consumer.stop_processing()
+
+    async with worker(walrus) as consumer:
+        await consumer.process(handle, retry_delay_ms=3_600_000)
+    assert walrus.lag("g") == 1
+
+
+async def test_a_graceful_stop_lets_the_handlers_finish_and_takes_no_more(walrus):
+    fill(walrus, *range(5))
+    begun, may_end = [], asyncio.Event()
+
+    async def handle(job):
+        begun.append(job.offset)
+        await may_end.wait()
+
+    async with worker(walrus) as consumer:
+        consumer.stop_processing()
+        await consumer.process(handle)
+        processing = asyncio.create_task(consumer.process(handle, concurrency=2))
+        await until(lambda: len(begun) == 2)
+        consumer.stop_processing()
+        may_end.set()
+        await processing
+        assert (begun, walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == ([0, 1], 3, {})
+
+
+@pytest.mark.parametrize("way", ["stop", "cancel"])
+async def test_stopping_waits_neither_forever_nor_in_silence(walrus, way, monkeypatch, caplog):
+    monkeypatch.setattr(share_processing, "SILENCE_S", 0)
+    monkeypatch.setattr(share_processing, "CANCEL_S", 0.05)
+    fill(walrus, "a")
+
+    async def handle(job):
+        consumer.stop_processing() if way == "stop" else processing.cancel()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.Event().wait()
+
+    async with worker(walrus) as consumer:
+        await asyncio.wait([processing := asyncio.create_task(consumer.process(handle, stop_timeout_ms=50))])
+    assert processing.cancelled() if way == "cancel" else processing.result() is None
+    assert "the worker is stopping, and waits for the handler of jobs-0 at offset 0" in caplog.text
+    assert "the worker stops without the handler of jobs-0 at offset 0" in caplog.text
+    assert (walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == (1, {})
+
+
+@pytest.mark.parametrize("call", ["close", "stop_processing"])
+def test_a_signal_handler_stops_a_blocking_worker_gracefully(walrus, call):
+    fill(walrus, *range(3))
+
+    def handle(job):
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        eventually(lambda: all(each._is_stopping for each in consumer._client._workers))
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: getattr(consumer, call)())
+    try:
+        with worker(walrus, blocking.ShareConsumer) as consumer:
+            consumer.process(handle)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert (walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == (2, {})
+
+
+async def test_closing_does_not_raise_for_an_answer_of_process(walrus, caplog):
+    fill(walrus, "a")
+
+    async def handle(job):
+        walrus.expire_locks("g")
+        processing.cancel()
+        await asyncio.Event().wait()
+
+    async with worker(walrus) as consumer:
+        await asyncio.wait([processing := asyncio.create_task(consumer.process(handle))])
+    assert "couldn't release jobs-0 at offset 0" in caplog.text
+
+
+async def test_a_lock_is_renewed_by_the_duration_that_it_was_given_with(walrus):
+    fill(walrus, "a")
+    await configure(walrus, "share.record.lock.duration.ms", "15000")
+    async with worker(walrus) as consumer:
+        hold = (await consumer.getone())._hold
+        await configure(walrus, "share.record.lock.duration.ms", "60000")
+        await consumer.getmany()
+        hold.is_kept = True
+        hold.session.tend(hold.locked_at + 6)
+        assert (hold.session.lock_s, hold.is_renewing) == (60, True)
+
+
+@QUICK_HEARTBEATS
+async def test_a_worker_whose_topic_is_deleted_says_so_and_becomes_idle(walrus, monkeypatch, caplog):
+    monkeypatch.setattr("walrusmq.client.share_fetcher.SILENCE_S", 0.01)
+    async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
+        await admin.delete_topic("jobs")
+        await until(lambda: not consumer._member.assigned)
+        await consumer.process(asyncio.sleep, idle_timeout_ms=50)
+    assert "has no partition for this consumer: is jobs deleted?" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("before", "level", "expected"),
+    [
+        (None, None, [b"committed"]),
+        (None, "read_uncommitted", [b"aborted", b"committed"]),
+        ("config", None, [b"aborted", b"committed"]),
+        ("group", None, [b"aborted", b"committed"]),
+        ("group", "read_committed", [b"committed"]),
+    ],
+)
+async def test_a_group_that_a_worker_creates_hides_aborted_jobs(walrus, before, level, expected):
+    async with Producer(walrus.bootstrap_servers, transactional_id="shop") as producer:
+        for value, end in ((b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)):
+            await producer.begin_transaction()
+            await producer.send("jobs", value)
+            await end()
+    if before == "config":
+        await configure(walrus, "share.isolation.level", "read_uncommitted")
+    if before == "group":
+        async with Admin(walrus.bootstrap_servers) as admin:
+            await admin.reset_share_group("g", "earliest", "jobs")
+    async with worker(walrus, isolation_level=level) as consumer:
+        assert [(await consumer.getone()).value for _ in expected] == expected
+
+
+@QUICK_HEARTBEATS
+async def test_a_worker_sets_its_groups_configs_again_after_a_reset(walrus):
+    async with worker(walrus) as consumer, Admin(walrus.bootstrap_servers) as admin:
+        walrus.reset()
+        fill(walrus, "next test")
+        assert (await consumer.getone()).value == b"next test"
+        assert (await admin.describe_group_configs("g"))["share.isolation.level"].value == "read_committed"
+
+
+def test_a_blocking_worker_that_is_never_closed_still_sends_its_answers(walrus):
+    fill(walrus, "a")
+    program = f"""
+from walrusmq import blocking
+from walrusmq.client import share_fetcher
+share_fetcher.LINGER_S = 60
+worker = blocking.ShareConsumer({walrus.bootstrap_servers!r}, "jobs", group="g", auto_offset_reset="earliest")
+worker.start()
+worker.accept(worker.getone())
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=PROCESS_PATIENCE_S)
+    assert walrus.lag("g") == 0
+
+
+async def test_a_large_batch_is_unpacked_once(walrus, monkeypatch):
+    async with Producer(walrus.bootstrap_servers, linger_ms=60_000) as producer:
+        for number in range(1500):
+            producer.send_nowait("jobs", b"%d" % number)
+    calls, unpack = [], share_records.unpack
+    monkeypatch.setattr(share_records, "unpack", lambda *arguments: calls.append(1) or unpack(*arguments))
+    async with worker(walrus) as consumer:
+        jobs = [job for _ in range(15) for job in await anext(consumer.batches(100))]
+        assert ([int(job.value) for job in jobs], len(calls)) == (list(range(1500)), 1)
+        consumer.release(jobs[3])
+        assert (await consumer.getone()).value == b"3"

@@ -1,0 +1,71 @@
+"""The configs of a share group that its workers set, and the one that they must know."""
+
+from __future__ import annotations
+
+import logging
+import math
+
+from walrusmq.client.admin_shares import find_positions
+from walrusmq.client.cluster import Cluster
+from walrusmq.client.configs import GROUP, configs_in, describe_request, ensure_group_config
+from walrusmq.client.errors import BrokerError, ClientError
+from walrusmq.client.share_records import Limit
+from walrusmq.runtime.clock import perf_counter
+
+RESET, ISOLATION, LIMIT = "share.auto.offset.reset", "share.isolation.level", "share.delivery.count.limit"
+LIMIT_AGE_S = 60.0
+"""How long a worker relies on a limit that it had to ask for."""
+
+log = logging.getLogger("walrusmq.client")
+
+
+class ShareConfigs:
+    """They are set before each join, since a group that was deleted may have lost them."""
+
+    def __init__(self, cluster: Cluster, group: str, reset: str | None, isolation: str | None) -> None:
+        self._cluster = cluster
+        self._group = group
+        self._reset = reset
+        self._isolation = isolation
+        self._is_creator = False
+        self._limit = Limit()
+        self._ask_at = -math.inf
+
+    async def apply(self) -> None:
+        """Set what the user has chosen. Raises a ClientError."""
+        if self._reset is not None:
+            await ensure_group_config(self._cluster, self._group, RESET, self._reset, "auto_offset_reset")
+        if self._isolation is not None:
+            await ensure_group_config(self._cluster, self._group, ISOLATION, self._isolation, "isolation_level")
+        elif self._is_creator or await self._is_new():
+            self._is_creator = True
+            try:
+                await ensure_group_config(self._cluster, self._group, ISOLATION, "read_committed", None)
+            except BrokerError as error:
+                if error.is_retriable:
+                    raise
+                log.warning("share group %s may get the jobs of aborted transactions: %s", self._group, error)
+
+    async def _is_new(self) -> bool:
+        try:
+            return not await find_positions(self._cluster, self._group)
+        except BrokerError as error:
+            if error.is_retriable:
+                raise
+            return False  # joining fails too, and says better why
+
+    async def limit(self) -> Limit:
+        """The group's limit on deliveries, for a leader that doesn't tell it. Kafka's default if nobody does."""
+        if perf_counter() >= self._ask_at:
+            self._ask_at = perf_counter() + LIMIT_AGE_S
+            try:
+                response = await self._cluster.ask(describe_request(GROUP, self._group))
+                config = configs_in(response, f"the configs of group {self._group}").get(LIMIT)
+            except ClientError as error:
+                log.info("share group %s is taken to allow %d deliveries: %s", self._group, self._limit.count, error)
+                if not error.is_retriable:
+                    self._ask_at = math.inf
+            else:
+                if config is not None and config.value is not None and config.value.isdecimal():
+                    self._limit = Limit(int(config.value), is_known=True)
+        return self._limit

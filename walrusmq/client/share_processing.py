@@ -1,0 +1,294 @@
+"""Runs a share consumer's handlers, so that no job is given up for another's fault.
+
+Each delivery of a job counts, and the group gives the job up after the last. So:
+
+- A job that failed waits before it is released, and the waits together outlast an outage of its handler.
+- A job on its last delivery runs alone. If the worker dies then, that job has killed it.
+- A job that ends unfinished through no fault of its own is put back.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from functools import partial
+from typing import NamedTuple
+
+from walrusmq.client.connection import SILENCE_S
+from walrusmq.client.errors import WrongHandler, check_positive
+from walrusmq.client.processing import LAST_RETRY_S, described
+from walrusmq.client.reconciliation import Assigned
+from walrusmq.client.records import Record
+from walrusmq.client.share_fetcher import MAX_RECORDS, ShareFetcher
+from walrusmq.client.share_records import Answer, Hold
+from walrusmq.runtime.clock import perf_counter
+
+DEFAULT_RETRY_DELAY_MS = 100
+DEFAULT_OUTAGE_MS = 60_000
+DEFAULT_STOP_TIMEOUT_MS = 300_000
+OUTAGE_GROWTH = 6
+"""Each wait is this much longer than the one before, so that a short outage costs only a short wait."""
+MAX_DOUBLINGS = 20
+MAX_WAITING = 1000
+"""How many failed jobs may wait for their release. No more are fetched then."""
+PROBE_S = 1.0
+"""While all jobs fail, a worker takes one this often. The others keep their deliveries."""
+CANCEL_S = 1.0
+"""How long handlers get to react to their cancellation, once the time for stopping is over."""
+
+IN_HANDLER: ContextVar[Worker | None] = ContextVar("in a handler", default=None)
+
+log = logging.getLogger("walrusmq.client")
+
+Job = tuple[Record, Hold]
+
+
+class Rules(NamedTuple):
+    """The arguments of ``process``."""
+
+    concurrency: int
+    retry_delay_s: float
+    outage_s: float
+    stop_timeout_s: float
+
+    @classmethod
+    def of(cls, concurrency: int, retry_delay_ms: int, outage_ms: int | None, stop_timeout_ms: int) -> Rules:
+        """Raises ValueError."""
+        check_positive(concurrency=concurrency)
+        if outage_ms is None:
+            outage_ms = DEFAULT_OUTAGE_MS if retry_delay_ms >= DEFAULT_RETRY_DELAY_MS else 0
+        times = {"retry_delay_ms": retry_delay_ms, "outage_ms": outage_ms, "stop_timeout_ms": stop_timeout_ms}
+        for name, value in times.items():
+            if not value >= 0:
+                raise ValueError(f"{name} can't be negative, but is {value}")
+        return cls(concurrency, retry_delay_ms / 1000, outage_ms / 1000, stop_timeout_ms / 1000)
+
+    def delay_s(self, delivery_count: int, limit: int) -> float:
+        """How long a job waits after it has failed. The wait before its last delivery is a whole outage."""
+        doubled_s = self.retry_delay_s * 2.0 ** min(delivery_count - 1, MAX_DOUBLINGS)
+        patient_s = self.outage_s / float(OUTAGE_GROWTH) ** min(limit - 1 - delivery_count, MAX_DOUBLINGS)
+        return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, patient_s)
+
+
+class Worker:
+    """One call of ``process``. Each job that it has taken is queued, running or waiting, until it has an answer."""
+
+    def __init__(
+        self, fetcher: ShareFetcher, handle: Callable[[Record, Hold], Awaitable[object]], rules: Rules
+    ) -> None:
+        self.has_ended = asyncio.Event()
+        self._fetcher = fetcher
+        self._handle = handle
+        self._rules = rules
+        self._queued: list[Job] = []
+        """Jobs that wait for the running ones. Kafka would count their delivery if they were put back."""
+        self._running: dict[asyncio.Task[None], Hold] = {}
+        self._waiting: dict[Hold, asyncio.TimerHandle] = {}
+        self._is_alone = False
+        """Whether the running job is on its last delivery."""
+        self._due: Assigned | None = None
+        """The partition to which a job on its last delivery was put back. It comes next, once no handler runs."""
+        self._is_wary = True
+        """Whether to fetch only one job, since several might be on their last delivery."""
+        self._probe_at: float | None = None
+        """When to take the next job, if the last one has failed."""
+        self._changes = 0
+        self._stop_at = math.inf
+        self._fatal: BaseException | None = None
+
+    def stop(self) -> None:
+        """Take no more jobs, and let `run` return once the handlers have finished."""
+        self._stop_at = min(self._stop_at, perf_counter() + self._rules.stop_timeout_s)
+        self._changed()
+
+    async def run(self, idle_s: float, closing: asyncio.Lock) -> None:
+        """Work until the queue is idle, or `stop`. Raises what a handler has raised, unless it is an Exception."""
+        self._fetcher.idle_s = 0
+        try:
+            await self._work(idle_s)
+        finally:
+            self.stop()
+            try:
+                async with closing:  # a handler may be closing the consumer, and must not be cancelled before that
+                    pass
+            finally:
+                await self._wind_down()
+        if self._fatal is not None:
+            raise self._fatal
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stop_at < math.inf
+
+    def _changed(self) -> None:
+        self._changes += 1
+        self._fetcher.idle_s = 0
+        self._fetcher.notify()
+
+    async def _work(self, idle_s: float) -> None:
+        while self._fatal is None and perf_counter() < self._stop_at:
+            if self._is_stopping:
+                self._put_back(list(self._waiting))
+            if self._running and (self._is_stopping or self._queued or self._due):
+                why = "the worker is stopping" if self._is_stopping else "a job on its last delivery must run alone"
+                await self._wait_for_handlers(why, self._fetcher.change)
+            elif self._queued:
+                await self._start_queued()
+            elif self._is_stopping:
+                return
+            elif self._is_alone and not self._running:
+                await self._fetcher.flush()  # the next job may kill the worker
+                self._is_alone = False
+            elif (room := self._room()) <= 0:
+                await _at_most(PROBE_S if self._probe_at else None, self._fetcher.change)
+            elif not await self._fetch(room, idle_s):
+                return
+
+    def _room(self) -> int:
+        """How many jobs to fetch now."""
+        if self._is_alone or len(self._waiting) >= MAX_WAITING:
+            return 0
+        room = min(self._rules.concurrency - len(self._running), 1 if self._is_wary else MAX_RECORDS)
+        if self._probe_at is not None and len(self._waiting) >= self._rules.concurrency:
+            return min(room, int(perf_counter() >= self._probe_at))
+        return room
+
+    async def _fetch(self, room: int, idle_s: float) -> bool:
+        """Take jobs, and start those that may run. False if the worker is idle."""
+        fetcher, changes, due = self._fetcher, self._changes, self._due
+        if due is not None:
+            await fetcher.flush()
+            jobs, self._due = await fetcher.take(1, 0, only=due), None
+        else:
+            jobs = await fetcher.take(room, idle_s=idle_s, is_wanted=lambda: self._changes == changes)
+        if jobs:
+            self._admit(jobs)
+            await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers
+        elif due is None and self._changes == changes:
+            fetcher.idle_s = 0
+            return bool(self._running) or any(hold.lost is None for hold in self._waiting)
+        return True
+
+    def _admit(self, jobs: list[Job]) -> None:
+        self._is_wary = any(
+            not it.limit.can_put_back and it.delivery_count + 1 >= it.limit.deliveries for _, it in jobs
+        )
+        if self._probe_at is not None:
+            self._probe_at = perf_counter() + PROBE_S
+        for record, hold in sorted(jobs, key=lambda job: not job[1].is_last):
+            hold.is_kept = True
+            is_first = not self._running and not self._queued
+            if not (hold.is_last or self._queued or self._fatal):
+                self._start(record, hold)
+            elif is_first or not hold.limit.can_put_back:
+                self._queued.append((record, hold))
+            else:  # if a running job killed the worker, this one would lose a delivery
+                self._put_back([hold])
+                if hold.is_last:
+                    self._due = hold.assigned
+
+    async def _start_queued(self) -> None:
+        await self._fetcher.flush()  # the next job may kill the worker
+        self._is_alone = False
+        while self._queued and not self._is_alone:
+            record, hold = self._queued.pop(0)
+            if hold.lost is None:
+                self._start(record, hold)
+
+    def _start(self, record: Record, hold: Hold) -> None:
+        if hold.is_last:
+            self._is_alone = True
+            log.warning(
+                "%s is in its last delivery, and runs alone: if it fails or kills the worker, it is given up", hold
+            )
+        task = asyncio.create_task(self._do(record, hold))
+        self._running[task] = hold
+        task.add_done_callback(self._end)
+
+    async def _do(self, record: Record, hold: Hold) -> None:
+        IN_HANDLER.set(self)
+        try:
+            await self._handle(record, hold)
+        except BaseException as error:  # a task would throw SystemExit out of the event loop
+            if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
+                raise
+            if isinstance(error, (Exception, asyncio.CancelledError)) and not isinstance(error, WrongHandler):
+                self._fail(hold, error)
+            else:  # each job would fail, until the group has given all of them up
+                self._fatal = self._fatal or error
+        else:
+            self._probe_at = None
+            self._fetcher.answer(hold, Answer.ACCEPT)
+
+    def _fail(self, hold: Hold, error: BaseException) -> None:
+        is_retried = hold.answer is None and not hold.is_last
+        delay_s = self._rules.delay_s(hold.delivery_count, hold.limit.deliveries) if is_retried else 0
+        then = f"; it is tried again in {delay_s:.2g} s" if delay_s else ""
+        log.warning(
+            "handling %s failed in delivery %d: %r%s", hold, hold.delivery_count, described(error), then, exc_info=error
+        )
+        self._probe_at = perf_counter() + PROBE_S
+        if delay_s:
+            self._waiting[hold] = asyncio.get_running_loop().call_later(delay_s, self._release, hold)
+        else:
+            self._fetcher.answer(hold, Answer.RELEASE)
+
+    def _release(self, hold: Hold) -> None:
+        del self._waiting[hold]
+        self._fetcher.answer(hold, Answer.RELEASE)
+        self._changed()
+
+    def _end(self, task: asyncio.Task[None]) -> None:
+        hold = self._running.pop(task)
+        if self._is_stopping or hold not in self._waiting:
+            self._put_back([hold])  # unless it has its answer
+        self._changed()
+
+    def _put_back(self, holds: list[Hold]) -> None:
+        for hold in holds:
+            if (timer := self._waiting.pop(hold, None)) is not None:
+                timer.cancel()
+            self._fetcher.answer(hold, Answer.PUT_BACK)
+
+    async def _wait_for_handlers(self, why: str, change: Callable[[], Awaitable[object]]) -> None:
+        """Return when none runs, when the worker has failed, or when its time for stopping is over."""
+        warn_at, fatal, stop_at = perf_counter() + SILENCE_S, self._fatal, self._stop_at
+        while self._running and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < stop_at:
+            if now >= warn_at:
+                warn_at = math.inf
+                log.warning("%s, and waits for the handler of %s", why, self._names())
+            left_s = min(warn_at, stop_at) - now
+            await _at_most(None if left_s == math.inf else left_s, change)
+
+    async def _wind_down(self) -> None:
+        self._put_back([*self._waiting, *(hold for _, hold in self._queued)])
+        for task in self._running:
+            task.cancel()
+        self._stop_at = max(self._stop_at, perf_counter() + CANCEL_S)
+        change = partial(asyncio.wait, self._running.keys(), return_when=asyncio.FIRST_COMPLETED)
+        try:
+            while self._running and perf_counter() < self._stop_at:
+                await self._wait_for_handlers("the worker is stopping", change)
+        finally:
+            if self._running:
+                log.error("the worker stops without the handler of %s, which may come again", self._names())
+            self._put_back(list(self._running.values()))
+            for task in self._running:
+                task.cancel()
+
+    def _names(self) -> str:
+        more = f" (and {len(self._running) - 1} more)" if len(self._running) > 1 else ""
+        return f"{next(iter(self._running.values()))}{more}"
+
+
+async def _at_most(timeout_s: float | None, wait: Callable[[], Awaitable[object]]) -> None:
+    limit = asyncio.timeout(timeout_s)
+    try:
+        async with limit:
+            await wait()
+    except TimeoutError:
+        if not limit.expired():
+            raise
