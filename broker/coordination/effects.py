@@ -45,6 +45,8 @@ class Write:
     """Called first if that takes long, so that clients get an answer. The write stays pending."""
     origin: Origin | None = None
     """For records that belong to a transaction: its ticket."""
+    is_state: bool = True
+    """False for a snapshot, which only repeats what the log has."""
 
 
 @dataclass(slots=True)
@@ -83,10 +85,7 @@ class Shard(Protocol):
     """What it wants done, in order. The shell takes them out."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
-        """Apply a stored record. ``producer_id`` is NO_PRODUCER_ID unless it belongs to a transaction."""
-
-    def replay_marker(self, marker: Marker) -> Steps[None]:
-        """Apply the stored end of a transaction."""
+        """Apply one of the `LiveRecords`. ``producer_id`` is NO_PRODUCER_ID unless its transaction is open."""
 
     def loaded(self, now_ms: int) -> Steps[None]:
         """All records have been replayed."""

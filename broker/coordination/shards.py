@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
-from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, Reply, Send, Shard, Work, Write
+from walrusmq.broker.coordination.effects import Alarm, Effect, Reply, Send, Shard, Work, Write
 from walrusmq.broker.coordination.records import UnknownRecord
+from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog, UnknownOutcome
 from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, EndSession, RegisterNode, RolloverSegment
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
-from walrusmq.protocol.records.batch import RecordBatch
+from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
@@ -43,9 +44,11 @@ SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], S
 class _Tenure(Generic[S]):
     """One partition, from the start of its load until it is dropped."""
 
-    __slots__ = ("is_acting", "is_over", "sendings", "shard", "waiting")
+    __slots__ = ("is_acting", "is_over", "is_writing_snapshot", "sendings", "shard", "snapshots", "waiting")
 
-    def __init__(self) -> None:
+    def __init__(self, snapshots: Snapshots) -> None:
+        self.snapshots = snapshots
+        self.is_writing_snapshot = False
         self.shard: S | None = None
         """None while it is loading."""
         self.waiting: dict[Deferred, Any] = {}
@@ -56,7 +59,10 @@ class _Tenure(Generic[S]):
 
 
 class Shards(Generic[S]):
-    """Used on the event loop. After each call to a shard, pass it to `act`."""
+    """Has a loaded shard for each partition of one topic that this node leads.
+
+    A shard has what its log has, or is dropped. After each call to a shard, pass it to `act`.
+    """
 
     def __init__(
         self,
@@ -93,7 +99,7 @@ class Shards(Generic[S]):
         self._segments = self.log.led_segments
         for index in self._segments:
             if self.log.is_empty(index):
-                tenure = self._tenures[index] = _Tenure()
+                tenure = self._tenures[index] = _Tenure(Snapshots(self.log, index, self._slicer))
                 tenure.shard = self._new_shard(index)
             else:
                 self._begin(index)
@@ -213,13 +219,13 @@ class Shards(Generic[S]):
                     answer_if_dropped = tenure.waiting.pop(to)
                     to.resolve(answer_if_dropped if self.log.may_be_deposed(shard.index) else response)
             case Write():
-                self._write(effect, shard)
+                self._write(effect, shard, tenure)
             case Send():
                 self._send(effect, shard, tenure)
             case Work():
                 self._slicer.work_off(partial(self._step, effect, shard))
 
-    def _write(self, write: Write, shard: S) -> None:
+    def _write(self, write: Write, shard: S, tenure: _Tenure[S]) -> None:
         token, bucket, is_settled = object(), -1, False
 
         def settled(outcome: int | KafkaError) -> None:
@@ -237,6 +243,8 @@ class Shards(Generic[S]):
             else:
                 write.written(outcome, self.now_ms())
                 self.act(shard)
+                if not isinstance(outcome, KafkaError):
+                    self._snapshot_if_due(tenure)
 
         def timed_out() -> None:
             if write.timed_out is not None and self.is_current(shard):
@@ -295,10 +303,13 @@ class Shards(Generic[S]):
             self._drop(index)
         for index in after.keys() - kept:
             self._begin(index)
+        for index in kept:
+            if before[index].id != after[index].id and index in self._tenures:
+                self._slicer.schedule(partial(self._snapshot_if_due, self._tenures[index]))
 
     def _begin(self, index: int) -> None:
         if not self._is_stopped:
-            tenure = self._tenures[index] = _Tenure()
+            tenure = self._tenures[index] = _Tenure(Snapshots(self.log, index, self._slicer))
             self._tasks.run(self._load(index, tenure), f"loading {self.log.name}/{index}")
 
     def _drop(self, index: int) -> None:
@@ -342,30 +353,38 @@ class Shards(Generic[S]):
                     self.act(shard)
                     self._on_loaded(shard)
                     self._wake_waiters()
+                    self._snapshot_if_due(tenure)
                     return
             await self._slicer.run(shard.unload())
             await asyncio.sleep(0 if tenure.is_over else pause_s)
             pause_s, level = min(2 * pause_s, LONGEST_LOAD_PAUSE_S), logging.ERROR
 
     async def _read_into(self, shard: S, tenure: _Tenure[S]) -> None:
-        async for batch in self.log.read(shard.index):
+        async for offset, key, value, producer_id in self._slicer.each(await tenure.snapshots.load()):
             if tenure.is_over:
                 return
-            if isinstance(batch, Marker):
-                await self._slicer.run(shard.replay_marker(batch))
-            else:
-                await self._replay(batch, shard)
-        await self._slicer.run(shard.loaded(self.now_ms()))
-
-    async def _replay(self, batch: RecordBatch, shard: S) -> None:
-        header = batch.header
-        producer_id = header.producer_id if header.is_transactional else NO_PRODUCER_ID
-        async for record in self._slicer.each(batch.records):
             try:
-                shard.replay(self.log.records.decode(record), record.offset, producer_id)
+                shard.replay(self.log.records.decode(Record(offset, NO_TIMESTAMP, key, value)), offset, producer_id)
             except UnknownRecord as error:
                 name = f"{self.log.name}/{shard.index}"
-                self.log.logger.warning("%s has an unknown record at offset %d: %s", name, record.offset, error)
+                self.log.logger.warning("%s has an unknown record at offset %d: %s", name, offset, error)
+        await self._slicer.run(shard.loaded(self.now_ms()))
+
+    def _snapshot_if_due(self, tenure: _Tenure[S]) -> None:
+        if not (tenure.is_writing_snapshot or tenure.is_over) and tenure.shard is not None and tenure.snapshots.is_due:
+            tenure.is_writing_snapshot = True
+            name = f"{self.log.name}/{tenure.shard.index}"
+            self._tasks.run(self._write_snapshot(name, tenure), f"writing a snapshot of {name}")
+
+    async def _write_snapshot(self, name: str, tenure: _Tenure[S]) -> None:
+        try:
+            await tenure.snapshots.write()
+        except KafkaError as error:
+            if not tenure.is_over:
+                self.log.logger.info("%s gets its snapshot later, and loads more slowly until then: %s", name, error)
+        finally:
+            tenure.is_writing_snapshot = False
+        self._snapshot_if_due(tenure)
 
 
 def _keeps_writes(old: OpenSegment, new: OpenSegment) -> bool:

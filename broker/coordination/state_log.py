@@ -31,7 +31,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batches, encode_batch
 from walrusmq.protocol.records.header import TRANSACTIONAL
-from walrusmq.protocol.records.markers import Marker, encode_marker, read_marker
+from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.admission import MARKER
 from walrusmq.segments.commit import settles
 from walrusmq.segments.partition import Appended, Partition
@@ -90,6 +90,8 @@ class StateLog:
         self._making = asyncio.Lock()
         self._unsettled: Counter[int] = Counter()
         """The appends that have no outcome yet, by partition."""
+        self.written_bytes: Counter[int] = Counter()
+        """The acknowledged changes of state since startup, by partition."""
 
     @property
     def topic(self) -> TopicImage | None:
@@ -116,6 +118,13 @@ class StateLog:
         topic = self.topic
         return None if topic is None else self._led.get(topic.id, index)
 
+    def open(self, index: int) -> Partition:
+        """Like `led`, but raises NotCoordinator."""
+        partition = self.led(index)
+        if partition is None:
+            raise NotCoordinator(f"another node leads {self.name}/{index}")
+        return partition
+
     def may_be_deposed(self, index: int) -> bool:
         """Whether another node may lead the partition by now."""
         partition = self.led(index)
@@ -130,10 +139,7 @@ class StateLog:
         """Raise NotCoordinator unless this node leads a partition: clients then ask for the coordinator again."""
         if index < 0:
             raise NotCoordinator(f"there is no {self.name} yet: FindCoordinator creates it")
-        partition = self.led(index)
-        if partition is None:
-            raise NotCoordinator(f"another node leads {self.name}/{index}")
-        if partition.may_be_deposed:
+        if self.open(index).may_be_deposed:
             raise NotCoordinator(f"no controller answers, so another node may lead {self.name}/{index} by now")
 
     async def leader_for(self, key: str) -> int:
@@ -184,10 +190,13 @@ class StateLog:
             return
         is_marker = isinstance(write.records, Marker)
         batch = memoryview(bytearray(self._encode(write)))
+        size_bytes = len(batch)
         self._unsettled[index] += 1
 
         def end(outcome: int | KafkaError) -> None:
             self._unsettled[index] -= 1
+            if isinstance(outcome, int) and write.is_state:
+                self.written_bytes[index] += size_bytes
             settled(outcome)
 
         def acknowledged(written: Appended, error: KafkaError | None) -> None:
@@ -227,15 +236,16 @@ class StateLog:
         assert ticket is not None, "a coordinator's batch is never parked"
         return encode_batch(records, producer=Producer(ticket.producer_id, ticket.epoch, 0), flags=TRANSACTIONAL)
 
-    async def read(self, index: int) -> AsyncIterator[RecordBatch | Marker]:
-        """Read a partition to its end, past the last stable offset. Raises KafkaError if it can't be read now.
+    async def read(self, index: int, offset: int, end_offset: int | None) -> AsyncIterator[RecordBatch]:
+        """Read the batches that hold these offsets, past the last stable offset. Raises KafkaError.
 
-        It waits for batches that are still on their way: they might be acknowledged later.
+        Without an end, it also waits for batches that are still on their way: they might be acknowledged later.
         """
-        partition = self.led(index)
-        offset = 0
-        while partition is not None and not partition.is_gone:
+        partition = self.open(index)
+        while not partition.is_gone:
             offset = max(offset, partition.log_start_offset)
+            if end_offset is not None and offset >= min(end_offset, partition.log_end_offset):
+                return
             if offset >= partition.log_end_offset and not self._unsettled[index]:
                 if self._wanted.is_durable:
                     await _durable(partition)
@@ -244,10 +254,10 @@ class StateLog:
             if data is None:
                 await _changed(partition)
                 continue
-            position = 0
             async for batch in self._parts.slicer.each(_batches(partition, offset, data)):
-                start, position = position, position + batch.header.size_bytes
-                yield read_marker(data[start:position]) if batch.header.is_control else batch
+                if end_offset is not None and batch.header.base_offset >= end_offset:
+                    return
+                yield batch
                 offset = max(offset, batch.header.last_offset + 1)
         raise NotCoordinator(f"this node no longer leads {self.name}/{index}")
 

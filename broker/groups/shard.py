@@ -116,14 +116,6 @@ class GroupShard:
             if isinstance(stored, StoredGroup) and type(stored) is kind:
                 stored.replay(record)
 
-    def replay_marker(self, marker: Marker) -> Steps[None]:
-        """Apply or discard a transaction's offsets."""
-        for group_id, key, committed in self.pending.end(marker.producer_id, is_commit=marker.is_commit):
-            # while loading, `sweep` must find a stale offset, to remove its record
-            if committed is not None and (self._stored or not self._is_stale(key[0], committed)):
-                self.offsets.set(group_id, key, committed)
-            yield
-
     def loaded(self, now_ms: int) -> Steps[None]:
         """Restore the groups. Their members' sessions begin anew."""
         self._taken_over_ms = self._made_ms
@@ -331,7 +323,10 @@ class GroupShard:
         """Store a marker, and reply once it has been applied."""
 
         def applied() -> Steps[None]:
-            yield from self.replay_marker(marker)
+            for group_id, key, committed in self.pending.end(marker.producer_id, is_commit=marker.is_commit):
+                if committed is not None and not self._is_stale(key[0], committed):
+                    self.offsets.set(group_id, key, committed)
+                yield
             self._ending.discard(marker.producer_id)
             self.effects.append(Reply(to, None))
 

@@ -23,7 +23,6 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
-from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.shares import Shares
 from walrusmq.runtime.time_slicer import Steps
 
@@ -106,10 +105,6 @@ class TransactionShard:
         self._apply(key, entry, stored)
         if stored is None:
             del self._entries[key]
-
-    def replay_marker(self, marker: Marker) -> Steps[None]:
-        """Do nothing: no record here belongs to a transaction."""
-        yield
 
     def loaded(self, now_ms: int) -> Steps[None]:
         """Send the markers of decided transactions again. Ongoing ones keep their deadlines."""

@@ -10,7 +10,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import InvalidRecord
-from walrusmq.protocol.records.batch import decode_batch
+from walrusmq.protocol.records.batch import RecordBatch, decode_batch
 from walrusmq.protocol.records.header import (
     CONTROL,
     HEADER_BYTES,
@@ -60,7 +60,11 @@ def read_marker(batch: bytes | bytearray | memoryview) -> Marker:
     """The marker in a whole control batch. Raises InvalidRecord if it has none, and what `decode_batch` raises."""
     if len(batch) == _BATCH_BYTES and (marker := _as_encoded(batch)) is not None:
         return marker
-    decoded = decode_batch(batch)
+    return marker_in(decode_batch(batch))
+
+
+def marker_in(decoded: RecordBatch) -> Marker:
+    """The marker in a decoded control batch. Raises InvalidRecord if it has none."""
     key, value = (decoded.records[0].key, decoded.records[0].value) if decoded.records else (None, None)
     if key is None or value is None or len(key) < _KEY.size or len(value) < _VALUE.size:
         raise InvalidRecord(f"the control batch at offset {decoded.header.base_offset} has no marker")

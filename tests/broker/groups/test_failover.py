@@ -49,11 +49,11 @@ async def test_a_load_that_a_later_one_has_replaced_serves_nothing(tmp_path: Pat
         shards, turns = nodes[1].coordinator.shards, asyncio.Queue()
         read = shards.log.read
 
-        async def held_read(index):
-            if index == shards.log.index_of("g"):
+        async def held_read(index, offset, end_offset):
+            if index == shards.log.index_of("g") and end_offset is None:
                 turns.put_nowait(turn := asyncio.Event())
                 await turn.wait()
-            async for record in read(index):
+            async for record in read(index, offset, end_offset):
                 yield record
 
         shards.log.read = held_read

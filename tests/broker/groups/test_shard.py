@@ -9,14 +9,16 @@ import pytest
 from support.seeds import seeds
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, OldConnection, Reply, Work, Write
+from walrusmq.broker.coordination.live_records import LiveRecords
 from walrusmq.broker.groups import pending_offsets
 from walrusmq.broker.groups.consumer_rules import ConsumerRules
 from walrusmq.broker.groups.members import GroupLimits
-from walrusmq.broker.groups.offsets import CommittedOffset
+from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset
 from walrusmq.broker.groups.shard import MAX_CONNECTIONS_KEPT, GroupShard, Removal
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import NotCoordinator
+from walrusmq.protocol.records.batch import Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.admission import Origin, Ticket
@@ -81,17 +83,30 @@ def run_schedule(seed: int) -> None:
                 unanswered.remove(effect.to)
         assert len(unanswered) == len(writes), "a change is answered when its write settles"
         assert seen(shard) == expected(log), "the offsets are wrong"
-    successor = new_shard(limits)
+        if not writes and chance.random() < 0.2:
+            run_to_end(shard.unload())
+            shard = loaded_from(log, limits, chance)
+            assert seen(shard) == expected(log), "the offsets are wrong after a load"
+    run_to_end(shard.unload())
+    assert limits.memory.used == 0
+
+
+def loaded_from(log: list, limits: GroupLimits, chance: random.Random) -> GroupShard:
+    """A new shard that gets the log by way of snapshots at random places."""
+    shard, live = new_shard(limits), LiveRecords()
     for offset, entry in enumerate(log):
         if isinstance(entry, Marker):
-            run_to_end(successor.replay_marker(entry))
+            run_to_end(live.end_transaction(entry))
         else:
-            successor.replay(entry[0], offset, entry[1])
-    run_to_end(successor.loaded(0))
-    assert seen(successor) == expected(log), "the offsets are wrong after a load"
-    run_to_end(shard.unload())
-    run_to_end(successor.unload())
-    assert limits.memory.used == 0
+            record = GROUP_RECORDS.encode(entry[0], 0, offset)
+            live.add(offset, record.key, record.value, entry[1])
+        if chance.random() < 0.05:
+            parts, live = run_to_end(live.packed(chance.choice([1, 50, 5000]))), LiveRecords()
+            run_to_end(live.add_packed(parts))
+    for offset, key, value, producer_id in live:
+        shard.replay(GROUP_RECORDS.decode(Record(offset, 0, key, value)), offset, producer_id)
+    run_to_end(shard.loaded(0))
+    return shard
 
 
 def settle(write: Write, log: list, *, is_refused: bool) -> None:

@@ -1,0 +1,92 @@
+"""The records of a coordinator's partition that still count, and their packed form in a snapshot. It has no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from struct import Struct
+
+from walrusmq.broker.coordination.effects import NO_PRODUCER_ID
+from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.time_slicer import Steps
+
+_ENTRY = Struct(">qqii")
+"""The offset, the producer id, and the sizes of the key and the value, which follow."""
+
+
+class LiveRecords:
+    """The latest record of each key, and those of open transactions. Records must be added in log order.
+
+    Replaying these gives a shard the same state as replaying the whole log. They are never decoded here.
+    """
+
+    def __init__(self) -> None:
+        self._by_offset: dict[int, tuple[bytes, bytes, int]] = {}
+        """Key, value and producer id, in log order."""
+        self._latest: dict[bytes, int] = {}
+        """The offset of each key's latest record that is in no open transaction."""
+        self._pending: dict[int, dict[bytes, int]] = {}
+        """The same for each open transaction, by producer id."""
+        self._producers: dict[bytes, set[int]] = {}
+        """The open transactions that have each key."""
+
+    def __iter__(self) -> Iterator[tuple[int, bytes, bytes, int]]:
+        """Offset, key, value and producer id, in log order. Only an open transaction's records have a producer id."""
+        return ((offset, *entry) for offset, entry in self._by_offset.items())
+
+    def add(self, offset: int, key: bytes, value: bytes | None, producer_id: int) -> None:
+        """Add a record. One without a value deletes its key, in open transactions too."""
+        if value is None:
+            self._by_offset.pop(self._latest.pop(key, -1), None)
+            for each in self._producers.pop(key, ()):
+                del self._by_offset[self._pending[each].pop(key)]
+            return
+        latest = self._latest
+        if producer_id != NO_PRODUCER_ID:
+            latest = self._pending.setdefault(producer_id, {})
+            self._producers.setdefault(key, set()).add(producer_id)
+        self._by_offset.pop(latest.get(key, -1), None)
+        latest[key] = offset
+        self._by_offset[offset] = key, value, producer_id
+
+    def end_transaction(self, marker: Marker) -> Steps[None]:
+        """Add a marker. Of two committed records with one key, the later record wins, whichever marker came first."""
+        for key, offset in self._pending.pop(marker.producer_id, {}).items():
+            self._producers[key].remove(marker.producer_id)
+            if not self._producers[key]:
+                del self._producers[key]
+            if marker.is_commit and offset > self._latest.get(key, -1):
+                self._by_offset.pop(self._latest.get(key, -1), None)
+                self._latest[key] = offset
+                self._by_offset[offset] = key, self._by_offset[offset][1], NO_PRODUCER_ID
+            else:
+                del self._by_offset[offset]
+            yield
+
+    def packed(self, part_bytes: int) -> Steps[list[bytes]]:
+        """All records, cut into parts of at most this size. There is at least one part."""
+        parts, rest = [], bytearray()
+        for offset, key, value, producer_id in self:
+            rest += _ENTRY.pack(offset, producer_id, len(key), len(value)) + key + value
+            while len(rest) > part_bytes:
+                parts.append(bytes(rest[:part_bytes]))
+                del rest[:part_bytes]
+            yield
+        return [*parts, bytes(rest)]
+
+    def add_packed(self, parts: list[bytes]) -> Steps[None]:
+        """Add what `packed` has returned."""
+        rest = b""
+        for part in parts:
+            data, at = rest + part, 0
+            while at + _ENTRY.size <= len(data):
+                offset, producer_id, key_bytes, value_bytes = _ENTRY.unpack_from(data, at)
+                value_at = at + _ENTRY.size + key_bytes
+                if value_at + value_bytes > len(data):
+                    break
+                self.add(
+                    offset, data[at + _ENTRY.size : value_at], data[value_at : value_at + value_bytes], producer_id
+                )
+                at = value_at + value_bytes
+                yield
+            rest = data[at:]
+        assert not rest, "the parts of a snapshot end with a record"

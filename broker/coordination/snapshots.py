@@ -1,0 +1,198 @@
+"""Snapshots in a coordinator's log, so that loading takes time for the state, and not for the history.
+
+A snapshot has the `LiveRecords` before some offset, its *start*. It is appended to the same log, in parts, so it is
+copied and stored like the rest. The other records from its start on are its *tail*.
+
+A snapshot is computed from the log alone, and the log stays complete without it. So one that is unfinished or doubtful
+is ignored, and a node that doesn't know snapshots skips them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from struct import Struct
+from typing import NamedTuple
+
+from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Write
+from walrusmq.broker.coordination.live_records import LiveRecords
+from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.coordination.state_log import StateLog
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import Record, RecordBatch
+from walrusmq.protocol.records.markers import marker_in
+from walrusmq.runtime.time_slicer import TimeSlicer
+
+#: A snapshot is due once the tail is this long, and as long as the last snapshot. Such a tail loads in about 5 ms.
+MIN_TAIL_BYTES = 1 << 16
+#: The largest part. The topic's ``max.message.bytes`` may allow less.
+PART_BYTES = 1 << 16
+#: How many offsets before the log's end are searched first for a snapshot. Each further search takes twice as many.
+FIRST_SEARCH_OFFSETS = 32
+
+RECORD_TYPE = 10_001
+_KEY = Struct(">hi")
+"""The record type, and the part's number."""
+_KEY_PREFIX = _KEY.pack(RECORD_TYPE, 0)[:2]
+_VALUE = Struct(">hqii")
+"""The version, which is 0, and the fields of a `_Snapshot`. The part's bytes follow."""
+
+
+class _Snapshot(NamedTuple):
+    """What each part says about the whole."""
+
+    start_offset: int
+    leader_epoch: int
+    """That in which the log was read. In a later one, lost records may have been replaced."""
+    part_count: int
+
+
+@dataclass(slots=True)
+class Stored:
+    """What a partition holds, and how much had to be read for that."""
+
+    records: LiveRecords = field(default_factory=LiveRecords)
+    start_offset: int | None = None
+    """That of the snapshot, if one was used."""
+    snapshot_bytes: int = 0
+    tail_bytes: int = 0
+    part_numbers: set[int] = field(default_factory=set)
+    """The parts that were seen, of any snapshot."""
+
+
+class Snapshots:
+    """Reads one partition by way of its latest snapshot, and writes the next. It lasts for one load and tenure."""
+
+    def __init__(self, log: StateLog, index: int, slicer: TimeSlicer) -> None:
+        self._log = log
+        self._index = index
+        self._slicer = slicer
+        self._start_offset: int | None = None
+        self._snapshot_bytes = 0
+        self._tail_from_bytes = log.written_bytes[index]
+        """Where the tail begins, as the log counts written bytes."""
+
+    async def load(self) -> LiveRecords:
+        """Read the partition to its end. Raises KafkaError."""
+        stored = await self._read(None)
+        self._start_offset, self._snapshot_bytes = stored.start_offset, stored.snapshot_bytes
+        self._tail_from_bytes = self._log.written_bytes[self._index] - stored.tail_bytes
+        return stored.records
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the tail is long, or has been sealed: compaction would then make the snapshot useless."""
+        tail_bytes = self._log.written_bytes[self._index] - self._tail_from_bytes
+        if tail_bytes >= max(MIN_TAIL_BYTES, self._snapshot_bytes):
+            return True
+        partition = self._log.led(self._index) if tail_bytes else None
+        return (
+            partition is not None
+            and self._start_offset is not None
+            and self._start_offset < partition.log.segment.first_offset
+            and self._snapshot_bytes < partition.config.segment_bytes // 2
+        )
+
+    async def write(self) -> None:
+        """Append a snapshot of what is acknowledged now. Raises KafkaError, and isn't due again at once then."""
+        self._tail_from_bytes, self._start_offset = self._log.written_bytes[self._index], None
+        partition = self._log.open(self._index)
+        start_offset, leader_epoch = partition.high_watermark, partition.leader_epoch
+        stored = await self._read(start_offset)
+        part_bytes = min(PART_BYTES, max(partition.config.max_message_bytes // 2, 1))
+        parts = await self._slicer.run(stored.records.packed(part_bytes))
+        self._snapshot_bytes = sum(map(len, parts))
+        for number in sorted(stored.part_numbers.difference(range(len(parts)))):
+            await self._append(number, None)  # or compaction would keep it for ever
+        head = _VALUE.pack(0, start_offset, leader_epoch, len(parts))
+        for number, part in enumerate(parts):
+            await self._append(number, head + part)
+        self._start_offset = start_offset
+
+    async def _append(self, number: int, value: bytes | None) -> None:
+        outcome: asyncio.Future[int | KafkaError] = asyncio.get_running_loop().create_future()
+
+        def settled(result: int | KafkaError) -> None:
+            if not outcome.done():
+                outcome.set_result(result)
+
+        record = StateRecord(_KEY.pack(RECORD_TYPE, number), value)
+        self._log.append(self._index, Write([record], lambda *_: None, is_state=False), settled)
+        if isinstance(error := await outcome, KafkaError):
+            raise error
+        await self._slicer.next()
+
+    async def _read(self, end_offset: int | None) -> Stored:
+        snapshot = await self._find(self._log.open(self._index).high_watermark if end_offset is None else end_offset)
+        stored = None if snapshot is None else await self._read_from(snapshot, end_offset)
+        if stored is None:
+            stored = Stored()
+            async for batch in self._log.read(self._index, 0, end_offset):
+                await self._add(batch, stored)
+        return stored
+
+    async def _find(self, end_offset: int) -> _Snapshot | None:
+        """The latest snapshot whose last part was written, searching backwards."""
+        found, span = None, FIRST_SEARCH_OFFSETS
+        while found is None and end_offset > self._log.open(self._index).log_start_offset:
+            async for batch in self._log.read(self._index, end_offset - span, end_offset):
+                if (part := _part_in(batch)) is not None and part[0] == part[1].part_count - 1:
+                    found = part[1]
+            end_offset, span = end_offset - span, 2 * span
+        return found
+
+    async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:
+        """None if a record is missing from the snapshot's start on: it may have been a tombstone or a marker."""
+        stored, parts, next_offset = Stored(start_offset=snapshot.start_offset), [], snapshot.start_offset
+        early: list[RecordBatch] | None = []
+        """What was appended before the last part. It waits for the snapshot."""
+        async for batch in self._log.read(self._index, next_offset, end_offset):
+            header = batch.header
+            if header.base_offset != next_offset or header.record_count != header.last_offset_delta + 1:
+                return None
+            next_offset = header.last_offset + 1
+            if early is None:
+                await self._add(batch, stored)
+                continue
+            early.append(batch)
+            if (part := _part_in(batch)) is not None and part[:2] == (len(parts), snapshot):
+                parts.append(part[2])
+            if len(parts) == snapshot.part_count:
+                stored.snapshot_bytes = sum(map(len, parts))
+                await self._slicer.run(stored.records.add_packed(parts))
+                async for each in self._slicer.each(early):
+                    await self._add(each, stored)
+                early = None
+        return stored if early is None else None
+
+    async def _add(self, batch: RecordBatch, stored: Stored) -> None:
+        header, records = batch.header, batch.records
+        if records and (number := _part_number(records[0])) is not None and not header.is_control:
+            (stored.part_numbers.discard if records[0].value is None else stored.part_numbers.add)(number)
+            return
+        stored.tail_bytes += header.size_bytes
+        if header.is_control:
+            await self._slicer.run(stored.records.end_transaction(marker_in(batch)))
+            return
+        producer_id = header.producer_id if header.is_transactional else NO_PRODUCER_ID
+        for record in records:  # this takes a tenth of the time that decoding the batch took
+            stored.records.add(record.offset, record.key or b"", record.value, producer_id)
+
+
+def _part_number(record: Record) -> int | None:
+    key = record.key
+    return _KEY.unpack(key)[1] if key is not None and len(key) == _KEY.size and key[:2] == _KEY_PREFIX else None
+
+
+def _part_in(batch: RecordBatch) -> tuple[int, _Snapshot, bytes] | None:
+    """A part's number, snapshot and bytes, if the batch is one that can be used. Each part is a batch of its own."""
+    if not batch.records or (number := _part_number(batch.records[0])) is None:
+        return None
+    value = batch.records[0].value
+    if value is None or len(value) < _VALUE.size:
+        return None
+    version, *fields = _VALUE.unpack_from(value)
+    snapshot = _Snapshot(*fields)
+    if version or snapshot.leader_epoch != batch.header.partition_leader_epoch:
+        return None
+    return number, snapshot, value[_VALUE.size :]
