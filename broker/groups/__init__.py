@@ -7,6 +7,7 @@
 The rest has no I/O:
 
 - ``shard`` has the groups and offsets of one partition of the topic. ``group`` says what it needs of a group.
+  ``silent_members`` lets sessions go on when the coordinator moves.
 - ``classic_group`` is the classic protocol's state machine. It has ``members`` and goes through ``generations``. Its
   outputs are ``group_messages``.
 - ``assigned_group`` is a group whose partitions the broker assigns, within its ``consumer_rules``. It has two kinds.

@@ -6,7 +6,7 @@ That is membership, deadlines, the target, and the turns in which changes are st
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from walrusmq.broker.coordination.effects import Reply, Work, Write
@@ -15,7 +15,7 @@ from walrusmq.broker.groups.classic_group import ClassicGroup
 from walrusmq.broker.groups.consumer_members import AWAY_EPOCH, JOIN_EPOCH, ConsumerMember, ConsumerRoster, Progress
 from walrusmq.broker.groups.consumer_records import StoredGroup
 from walrusmq.broker.groups.consumer_rules import GroupRules
-from walrusmq.broker.groups.members import GroupLimits, bytes_of_group
+from walrusmq.broker.groups.members import GroupLimits, MemberSession, bytes_of_group
 from walrusmq.broker.groups.reconciliation import gone_away
 from walrusmq.broker.groups.targets import FIRST_EPOCH, Plan, Planner
 from walrusmq.broker.groups.turns import Request, Turns
@@ -194,12 +194,27 @@ class AssignedGroup(ABC):
         timing = member.classic or self.rules.timing(self.group_id)
         self._sessions[member.member_id] = self._arm(now_ms + timing.session_timeout_ms)
 
-    def oblige(self, member: ConsumerMember) -> None:
+    def sessions(self) -> Iterator[MemberSession]:
+        """The running sessions."""
+        timeout_ms, interval_ms = self.rules.timing(self.group_id)
+        for member in list(self.members.values()):
+            if (deadline_ms := self._sessions.get(member.member_id)) is None:
+                continue
+            if member.classic is None:
+                yield MemberSession(member.member_id, deadline_ms, timeout_ms, 2 * interval_ms)
+            else:
+                yield MemberSession.of_classic(member.member_id, deadline_ms, member.classic.session_timeout_ms)
+
+    def shorten_session(self, member_id: str, deadline_ms: int) -> None:
+        """End a member's session by this time, unless it reports."""
+        self._sessions[member_id] = self._arm(min(self._sessions[member_id], deadline_ms))
+
+    def set_rebalance_deadline(self, member: ConsumerMember) -> None:
         """Remove a member after its rebalance timeout, unless it is released. An earlier deadline stays."""
         self._arm(self._duties.setdefault(member.member_id, self.now_ms + member.rebalance_timeout_ms))
 
     def release(self, member: ConsumerMember) -> None:
-        """A member has done what it was obliged to."""
+        """A member has met its rebalance deadline."""
         self._duties.pop(member.member_id, None)
 
     def heartbeat_interval_ms(self) -> int:
@@ -260,7 +275,7 @@ class AssignedGroup(ABC):
         self._end_turn(changed, now_ms)
         for member in filter(None, map(self.members.get, changed)):
             if member.progress is Progress.REVOKING:
-                self.oblige(member)
+                self.set_rebalance_deadline(member)
             elif member.classic is None:
                 self.release(member)
             for deadlines in (self._sessions, self._duties):
@@ -291,7 +306,7 @@ class AssignedGroup(ABC):
         for member in self.members.values():
             self.touch(member, self.now_ms)
             if member.progress is Progress.REVOKING:
-                self.oblige(member)
+                self.set_rebalance_deadline(member)
             yield
         yield from self.planner.start_from_members(epoch, topics_hash)
         self._charge()

@@ -64,7 +64,7 @@ def _join(group: ConsumerGroup, joining: Member, *, is_new: bool, needs_member_i
     member = group.admit(converted)
     member = yield from group.reconcile(member, member.epoch, owned)
     group.release(member)
-    group.oblige(member)  # to sync
+    group.set_rebalance_deadline(member)  # to sync
     return JoinGroupResponse(
         generation_id=member.epoch,
         protocol_type=CONSUMER_PROTOCOL_TYPE,
@@ -111,7 +111,7 @@ def _heartbeat(group: ConsumerGroup, request: HeartbeatRequest) -> Steps[Heartbe
         target.of(member).difference(member.assigned)
     )
     if member.epoch < target.epoch or member.progress is Progress.REVOKING or is_free:
-        group.oblige(member)
+        group.set_rebalance_deadline(member)
         return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
     return HeartbeatResponse()
 

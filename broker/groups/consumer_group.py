@@ -133,7 +133,7 @@ class ConsumerGroup(AssignedGroup):
             self.members.put(moved)
             self.release(moved)
         if moved.progress is Progress.REVOKING:
-            self.oblige(moved)
+            self.set_rebalance_deadline(moved)
         self.touch(moved, self.now_ms)
         return moved
 

@@ -46,6 +46,8 @@ from walrusmq.segments.partition import Partition
 logger = logging.getLogger("walrusmq.groups")
 
 MS_PER_MINUTE = 60_000
+#: How often the silent members are stored, if they have changed.
+SILENCE_CHECK_S = 1.0
 
 
 class GroupCoordinator:
@@ -55,6 +57,7 @@ class GroupCoordinator:
         self._image = parts.image
         self._settings = settings = parts.settings
         self._clock = parts.clock
+        self._slicer = parts.slicer
         self._limits = GroupLimits(
             min_session_ms=settings.group_min_session_timeout_ms,
             max_session_ms=settings.group_max_session_timeout_ms,
@@ -85,6 +88,7 @@ class GroupCoordinator:
         self._tasks.every(
             lambda: self._settings.offsets_retention_check_interval_ms / 1000, self.expire_offsets, "expiring offsets"
         )
+        self._tasks.every(lambda: SILENCE_CHECK_S, self.store_silent_members, "storing the silent members")
 
     async def stop(self) -> None:
         """Answer all waiting requests, and stop."""
@@ -256,6 +260,12 @@ class GroupCoordinator:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         retention_ms = self._settings.offsets_retention_minutes * MS_PER_MINUTE
         await self.committed.expire(retention_ms, self._clock.now_ms)
+
+    async def store_silent_members(self) -> None:
+        """See ``silent_members``."""
+        for shard in self.shards.loaded:
+            await self._slicer.run(shard.silent.check(self.now_ms()))
+            self.shards.act(shard)
 
     async def leader_for(self, group_id: str) -> int:
         """The node that coordinates a group. Creates the topic if needed. Raises CoordinatorNotAvailable."""

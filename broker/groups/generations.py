@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from walrusmq.broker.groups.group_messages import (
     Answers,
@@ -12,6 +12,7 @@ from walrusmq.broker.groups.members import (
     GroupLimits,
     GroupState,
     Member,
+    MemberSession,
     PendingMembers,
     Roster,
     bytes_of_group,
@@ -92,6 +93,17 @@ class Generations:
         ]
         deadlines += [due for due in (self._join_deadline_ms, self._sync_deadline_ms) if due is not None]
         self.next_deadline_ms = min(deadlines, default=None)
+
+    def sessions(self) -> Iterator[MemberSession]:
+        """The running sessions of the members that have completed a join."""
+        for member in list(self.members.values()):
+            if not member.is_new and self._has_session(member):
+                yield MemberSession.of_classic(member.member_id, member.deadline_ms, member.session_timeout_ms)
+
+    def shorten_session(self, member_id: str, deadline_ms: int) -> None:
+        """End a member's session by this time, unless it reports."""
+        member = self.members[member_id]
+        self._set_deadline(member, min(member.deadline_ms, deadline_ms))
 
     def rebalance(self, now_ms: int) -> None:
         """Make all members rejoin, as if one had changed its subscription."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Any, Protocol
 
 from walrusmq.broker.coordination.effects import Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.group_messages import Store
+from walrusmq.broker.groups.members import MemberSession
 
 
 class Group(Protocol):
@@ -58,6 +59,12 @@ class Group(Protocol):
 
     def tick(self, now_ms: int) -> None:
         """Handle expired deadlines."""
+
+    def sessions(self) -> Iterator[MemberSession]:
+        """The running sessions. The group may change during the iteration."""
+
+    def shorten_session(self, member_id: str, deadline_ms: int) -> None:
+        """End a member's session by this time, unless it reports."""
 
     def retire(self) -> None:
         """End the group: fail the waiting requests, and give back its memory."""

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import NamedTuple
 
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
 from walrusmq.protocol.codec import codec
@@ -54,6 +55,21 @@ class GroupState(Enum):
     COMPLETING_REBALANCE = "CompletingRebalance"
     STABLE = "Stable"
     DEAD = "Dead"
+
+
+class MemberSession(NamedTuple):
+    """How long a member of any type of group may stay silent."""
+
+    member_id: str
+    deadline_ms: int
+    timeout_ms: int
+    pause_ms: int
+    """The longest pause that is expected between the heartbeats of a live member."""
+
+    @classmethod
+    def of_classic(cls, member_id: str, deadline_ms: int, timeout_ms: int) -> MemberSession:
+        """A classic member doesn't say how often it reports. Clients advise at least three times per session."""
+        return cls(member_id, deadline_ms, timeout_ms, timeout_ms * 2 // 5)
 
 
 @dataclass(slots=True)

@@ -14,6 +14,8 @@ from walrusmq.protocol.messages.group_records import (
     GroupMetadataValue,
     OffsetCommitKey,
     OffsetCommitValue,
+    SilentMembersKey,
+    SilentMembersValue,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.shares import Shares
@@ -181,6 +183,7 @@ GROUP_RECORDS = RecordTable(
     RecordType(0, OffsetCommitKey, OffsetCommitValue),  # before Kafka 0.9
     RecordType(RECORD_TYPES[OffsetCommitKey], OffsetCommitKey, OffsetCommitValue, _offset_version),
     RecordType(RECORD_TYPES[GroupMetadataKey], GroupMetadataKey, GroupMetadataValue, lambda _: GROUP_VERSION),
+    RecordType(RECORD_TYPES[SilentMembersKey], SilentMembersKey, SilentMembersValue),
     *(
         RecordType(consumers.RECORD_TYPES[key], key, value)
         for key, value in (

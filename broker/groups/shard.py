@@ -35,6 +35,7 @@ from walrusmq.broker.groups.offsets import (
 from walrusmq.broker.groups.pending_offsets import PendingOffsets, bytes_of_pending
 from walrusmq.broker.groups.share_group import ShareGroup
 from walrusmq.broker.groups.share_records import StoredShareGroup
+from walrusmq.broker.groups.silent_members import SilentMembers
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
@@ -43,7 +44,12 @@ from walrusmq.protocol.errors import (
     InvalidCommitOffsetSize,
     KafkaError,
 )
-from walrusmq.protocol.messages.group_records import GroupMetadataKey, GroupMetadataValue, OffsetCommitKey
+from walrusmq.protocol.messages.group_records import (
+    GroupMetadataKey,
+    GroupMetadataValue,
+    OffsetCommitKey,
+    SilentMembersKey,
+)
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
@@ -79,6 +85,7 @@ class GroupShard:
         self.groups: dict[str, Group] = {}
         self.offsets = Offsets(limits.memory)
         self.pending = PendingOffsets(limits.memory)
+        self.silent = SilentMembers(self.groups, self.effects, limits.max_record_bytes)
         self.may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
@@ -108,6 +115,8 @@ class GroupShard:
         elif isinstance(key, GroupMetadataKey):
             if value is not None or not isinstance(self._stored.get(key.group), StoredGroup):
                 self._stored[key.group] = value
+        elif isinstance(key, SilentMembersKey):
+            self.silent.replay(value)
         else:  # the latest record with a value decides the group's type
             kind = StoredGroup if isinstance(key, CONSUMER_KEYS) else StoredShareGroup
             stored = self._stored.get(key.group_id)
@@ -117,7 +126,7 @@ class GroupShard:
                 stored.replay(record)
 
     def loaded(self, now_ms: int) -> Steps[None]:
-        """Restore the groups. Their members' sessions begin anew."""
+        """Restore the groups. Their members' sessions begin anew, unless they were silent."""
         self._taken_over_ms = self._made_ms
         for group_id, value in self._stored.items():
             if isinstance(value, GroupMetadataValue):
@@ -129,6 +138,10 @@ class GroupShard:
                 self.collect(group)
             elif self._has_offsets(group_id):
                 self.make(group_id, "", now_ms)
+            yield
+        yield from self.silent.loaded(now_ms)
+        for group_id in list(self.silent.with_members):
+            self.collect(self.groups[group_id])
             yield
         while self._stored:  # freed one by one: all at once would take long
             self._stored.popitem()
@@ -240,6 +253,7 @@ class GroupShard:
                 case Work(steps):
                     self.effects.append(Work(self._work(group, steps)))
         if group.next_deadline_ms is not None:
+            self.silent.with_members.add(group.group_id)
             self.effects.append(Alarm(group.group_id, group.next_deadline_ms))
 
     def committed(self, group_id: str) -> OffsetsByTopic:

@@ -63,5 +63,26 @@ class GroupMetadataValue:
     members: list[MemberMetadata] = field(Array(MemberMetadata), "0+")
 
 
-RECORD_TYPES: dict[type, int] = {OffsetCommitKey: 1, GroupMetadataKey: 2}
+@message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
+class SilentMembersKey:
+    """The key of a partition's silent members, of any group. Kafka has no such record."""
+
+
+@struct
+class SilentMember:
+    """A member, and when its session ends unless it reports."""
+
+    group_id: str = field(String, "0+")
+    member_id: str = field(String, "0+")
+    deadline_ms: int = field(Int64, "0+")
+
+
+@message(api_key=None, kind="coordinator-value", versions="0", flexible="0+")
+class SilentMembersValue:
+    """The members that the coordinator hasn't heard of lately."""
+
+    members: list[SilentMember] = field(Array(SilentMember), "0+")
+
+
+RECORD_TYPES: dict[type, int] = {OffsetCommitKey: 1, GroupMetadataKey: 2, SilentMembersKey: 10_002}
 """The int16 before each key. Type 0 was that of offsets before Kafka 0.9."""

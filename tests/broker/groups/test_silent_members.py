@@ -1,0 +1,93 @@
+"""A member that is gone loses its partitions at the end of its session, however often the coordinator moves."""
+
+import pytest
+from support.clocks import StoppedClock
+from support.consumer_world import SESSION_MS, ClassicConsumer, Consumer, World, settle
+from support.embedded import Wire, create_topic, running_node
+from support.group_members import loaded, make_coordinator, stable_member
+from support.waiting import until
+
+from walrusmq.runtime.time_slicer import run_to_end
+
+TOPIC = ["topic-1"]
+both_protocols = pytest.mark.parametrize("kind", [Consumer, ClassicConsumer])
+
+
+def pair(kind):
+    world = World(4)
+    clients = kind(world, TOPIC), kind(world, TOPIC)
+    settle(world, 20)
+    return world, *clients
+
+
+def run(world, seconds):
+    for _ in range(seconds):
+        settle(world, 1, pause_ms=1000)
+        run_to_end(world.shard.silent.check(world.now_ms))
+        world.act()
+        world.finish()
+
+
+@both_protocols
+@pytest.mark.parametrize("moves_s", [[30], [2, 20], [20, 20]])
+def test_a_session_goes_on_when_the_coordinator_moves(kind, moves_s):
+    world, live, gone = pair(kind)
+    world.clients.remove(gone)
+    for seconds in moves_s:
+        run(world, seconds)
+        world.restart()
+    run(world, SESSION_MS // 1000 - sum(moves_s) - 2)
+    assert gone.member_id in world.group.members
+    run(world, 20)
+    assert (list(world.group.members), len(live.owned)) == ([live.member_id], 4)
+
+
+@both_protocols
+def test_members_that_report_cause_no_writes(kind):
+    world, *_ = pair(kind)
+    written = len(world.log)
+    run(world, 60)
+    assert len(world.log) == written
+
+
+@both_protocols
+@pytest.mark.parametrize(("outage_s", "then_s"), [(20, 8), (600, 40)])
+def test_a_silent_member_has_time_to_find_the_coordinator_after_an_outage(kind, outage_s, then_s):
+    world, _, slow = pair(kind)
+    world.clients.remove(slow)
+    run(world, 40)
+    world.now_ms += outage_s * 1000
+    world.restart()
+    run(world, then_s)
+    world.clients.append(slow)
+    run(world, 60)
+    assert len(slow.owned) == 2
+    assert slow.member_id in world.group.members
+
+
+@both_protocols
+def test_a_member_that_has_reported_again_gets_a_whole_session(kind):
+    world, _, slow = pair(kind)
+    world.clients.remove(slow)
+    run(world, 30)
+    slow.step()
+    run(world, 1)
+    world.restart()
+    run(world, 40)
+    assert slow.member_id in world.group.members
+
+
+async def test_a_node_stores_its_silent_members_by_itself(tmp_path):
+    clock = StoppedClock()
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        await stable_member(wire, "g")
+        (session,) = node.coordinator.group("g").sessions()
+        clock.seconds += session.timeout_ms / 2000
+        clock.ms += session.timeout_ms // 2
+        await until(lambda: node.coordinator.shard("g").silent._stored)
+    async with running_node(tmp_path, clock=clock) as node:
+        await loaded(node)
+        (restored,) = node.coordinator.group("g").sessions()
+        assert restored.deadline_ms - node.coordinator.now_ms() <= session.timeout_ms * 0.6
