@@ -360,6 +360,11 @@ SHARE_EXPIRED = Metric("walrus_share_expired_locks_total", Kind.COUNTER, "Record
 SHARE_EXHAUSTED = Metric(
     "walrus_share_exhausted_records_total", Kind.COUNTER, "Records that were given up at share.delivery.count.limit."
 )
+SHARE_DELETED = Metric(
+    "walrus_share_deleted_entries_total",
+    Kind.COUNTER,
+    "Entries that a share group skipped, since retention or DeleteRecords removed them before they were done.",
+)
 SHARE_DEAD_LETTERS = Metric("walrus_share_dead_letters_total", Kind.COUNTER, "Dead letters that this node has written.")
 SHARE_FAILURES = Metric(
     "walrus_share_failures_total",

@@ -1,4 +1,4 @@
-"""The assignors that compute a group's target: which member is to have each partition. All are sticky."""
+"""The assignors that compute a group's target: which member is to have each partition. Consumers' are sticky."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: With unlike subscriptions, one move can make room for another. A few passes find nearly all of those.
 MAX_BALANCING_PASSES = 10
+#: The limit on a share group's members times partitions. Each pair takes memory, and time in each of its fetches.
+MAX_SHARED_PAIRS = 20_000
 
 PartitionId = tuple[bytes, int]
 """A topic's id, and a partition's index."""
@@ -95,53 +97,29 @@ def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> S
 
 
 def shared(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[set[PartitionId]]]:
-    """For share groups: every member gets a partition. If there are too few, each has equally many members."""
+    """For share groups: each member gets all partitions of its topics, so that an idle one can take any record.
+
+    Beyond `MAX_SHARED_PAIRS`, the members take turns around the partitions, and each partition gets equally many.
+    """
+    pools = yield from _pools(subscribers, sizes)
+    total = sum(sizes[topic_id] for pool in pools for topic_id in pool.topic_ids)
     target: list[set[PartitionId]] = [set() for _ in subscribers]
-    for pool in (yield from _pools(subscribers, sizes)):
-        members = sorted(pool.members, key=lambda member: len(target[member]))
-        held = yield from _share_out(pool.topic_ids, [subscribers[member].previous for member in members], sizes)
-        for member, partitions in zip(members, held, strict=True):
-            target[member].update(partitions)
+    for pool in pools:
+        partitions: list[PartitionId] = []
+        for topic_id in pool.topic_ids:
+            partitions += [(topic_id, index) for index in range(sizes[topic_id])]
             yield
+        count, members = len(partitions), len(pool.members)
+        pairs = count * min(members, max(MAX_SHARED_PAIRS // total, -(-members // count)))
+        for place, member in enumerate(pool.members):
+            for pair in range(place * pairs // members, (place + 1) * pairs // members):
+                target[member].add(partitions[pair % count])
+                yield
     return target
 
 
 ASSIGNORS: dict[str, Assignor] = {"uniform": uniform, "range": by_range}
 SHARE_ASSIGNORS: dict[str, Assignor] = {"simple": shared}
-
-
-def _share_out(
-    topic_ids: Sequence[bytes], previous: Sequence[frozenset[PartitionId]], sizes: Mapping[bytes, int]
-) -> Steps[list[set[PartitionId]]]:
-    """Spread a pool's partitions over its members. Each gets the same number, or one more, and keeps what it can."""
-    count = sum(sizes[topic_id] for topic_id in topic_ids)
-    sharers = -(-len(previous) // count)
-    least, extras = divmod(sharers * count, len(previous))
-    room: dict[PartitionId, int] = {}
-    for topic_id in topic_ids:
-        room |= {(topic_id, index): sharers for index in range(sizes[topic_id])}
-        yield
-    held: list[set[PartitionId]] = [set() for _ in previous]
-    for mine, had in zip(held, previous, strict=True):
-        for partition in had:
-            if room.get(partition) and (len(mine) < least or (len(mine) == least and extras)):
-                extras -= len(mine) == least
-                mine.add(partition)
-                room[partition] -= 1
-            yield
-    free: list[PartitionId] = []
-    for partition in reversed(room):
-        free += [partition] * room[partition]
-        yield
-    for mine in held:
-        while len(mine) < least:  # where partitions are shared, ``least`` is 1: nobody gets one twice
-            mine.add(free.pop())
-            yield
-    takers = [mine for mine in held if len(mine) == least]
-    for partition in free:
-        takers.pop(next(place for place, mine in enumerate(takers) if partition not in mine)).add(partition)
-        yield
-    return held
 
 
 def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[_Pool]]:

@@ -296,5 +296,10 @@ class GroupCoordinator:
         elif isinstance(command, ChangeAcls):  # patterns find only what their members may see
             self.rules.topics.add_unknown()
         self.shards.follow(command)
+        if isinstance(command, CreateTopic):
+            for shard in self.shards.loaded:
+                for group in map(shard.groups.get, shard.silent.with_members):
+                    if isinstance(group, ShareGroup):
+                        group.topic_created(result.name, result.id)
         if isinstance(command, DeleteTopic):
             self._sweep(self.shards.loaded)

@@ -20,7 +20,15 @@ from walrusmq.broker.groups.consumer_records import StoredGroup
 from walrusmq.broker.groups.consumer_rules import GroupRules
 from walrusmq.broker.groups.members import GroupLimits
 from walrusmq.broker.groups.share_records import StoredShareGroup, epoch_record, member_records, state_record
-from walrusmq.broker.groups.share_state import STATE_BYTES, Claim, Reset, ShareState, ShareStates, Update
+from walrusmq.broker.groups.share_state import (
+    BEFORE_CREATION,
+    STATE_BYTES,
+    Claim,
+    Reset,
+    ShareState,
+    ShareStates,
+    Update,
+)
 from walrusmq.broker.groups.targets import Plan
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NonEmptyGroup, UnknownTopicId
 from walrusmq.runtime.time_slicer import Steps
@@ -61,6 +69,8 @@ class ShareGroup(AssignedGroup):
         super().__init__(group_id, limits, rules, owner, give_way, rebalanced)
         self.states = ShareStates(limits.memory, owner)
         self._is_ending = False
+        self._awaited: set[bytes] = set()
+        """The topics that were created while members subscribed to them, until the group has a state in them."""
 
     def restore(self, stored: StoredGroup, now_ms: int) -> Steps[None]:
         """Make a new group the stored one. Its members' sessions begin anew."""
@@ -92,6 +102,11 @@ class ShareGroup(AssignedGroup):
     def subscribed_topics(self) -> set[str]:
         """The topics that its members subscribe to."""
         return set().union(*{member.subscription.names for member in self.members.values()})
+
+    def topic_created(self, name: str, topic_id: bytes) -> None:
+        """If a member is waiting for this topic, read it from its first record: all of them are new to the group."""
+        if any(name in member.subscription.names for member in self.members.values()):
+            self._awaited = {each for each in self._awaited if each in self.rules.image.topics} | {topic_id}
 
     def topics_in_use(self) -> None:
         """Nothing expires."""
@@ -178,6 +193,8 @@ class ShareGroup(AssignedGroup):
 
     def keep(self, now_ms: int | None) -> None:
         """This turn's changes are stored. Without a time, there were none."""
+        if self._awaited:
+            self._awaited = {each for each in self._awaited if self.members and each not in self.states.by_topic}
         self.states.keep_changes()
         if self._is_ending:
             self._give_way(self, None)
@@ -191,6 +208,8 @@ class ShareGroup(AssignedGroup):
         super().undo(error, now_ms)
 
     def _blank(self, partition: PartitionId) -> ShareState:
+        if partition[0] in self._awaited:
+            return self.states.blank(partition, BEFORE_CREATION)
         topic = self.rules.image.topics.get(partition[0])
         return self.states.blank(partition, 0 if topic is None else len(topic.partitions))
 

@@ -20,6 +20,8 @@ from walrusmq.protocol.errors import FencedLeaderEpoch, FencedStateEpoch, Invali
 #: The start offset until the leader has applied ``share.auto.offset.reset``.
 NO_OFFSET = -1
 NO_LEADER_EPOCH = NO_STATE_EPOCH = -1
+#: For ``first_partitions``: the group's members had subscribed to the topic before it was created.
+BEFORE_CREATION = -1
 #: Twice the largest window of locks. So many runs take 380 KB.
 MAX_RUNS = 20_000
 #: The memory for one state without its runs, at most.
@@ -70,7 +72,7 @@ class ShareState(NamedTuple):
     start_offset: int = NO_OFFSET
     packed_runs: bytes = b""
     first_partitions: int = 0
-    """How many partitions the topic had when the group began to read it."""
+    """How many partitions the topic had when the group began to read it, or `BEFORE_CREATION`. 0 if unknown."""
 
     @property
     def runs(self) -> list[Run]:

@@ -40,6 +40,7 @@ class ShareMetrics:
         provide(catalogue.SHARE_DELIVERED, partial(self._count, "delivered"))
         provide(catalogue.SHARE_EXPIRED, partial(self._count, "expired"))
         provide(catalogue.SHARE_EXHAUSTED, partial(self._count, "exhausted"))
+        provide(catalogue.SHARE_DELETED, partial(self._count, "deleted"))
         provide(catalogue.SHARE_DEAD_LETTERS, partial(self._count, "dead_letters"))
         provide(catalogue.SHARE_FAILURES, partial(self._count, "failures"))
 

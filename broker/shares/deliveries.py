@@ -25,7 +25,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.shares")
 
-#: Log lines per second about queues that can't be loaded or stored.
+#: Log lines per second about queues that can't be loaded or stored, or give up records.
 LINES_PER_S = 1
 #: The limit on a node's queues. Each takes about 2 KB, and more for scattered acknowledgements.
 MAX_QUEUES = 50_000

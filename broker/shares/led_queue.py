@@ -65,7 +65,10 @@ class QueueParts:
 
 
 class LedQueue:
-    """Used on the event loop. It has one write of the state in flight; what changes meanwhile goes into the next."""
+    """Hands out one group's records of one partition, and confirms only what is stored.
+
+    It has one write of the state in flight; what changes meanwhile goes into the next.
+    """
 
     def __init__(self, group_id: str, partition: Partition, parts: QueueParts) -> None:
         self.key = ShareKey(group_id, partition.topic_id, partition.index)
@@ -104,8 +107,9 @@ class LedQueue:
         state, partition = self._serving(), self.partition
         if state is None or self._failing_since_s is not None:
             return None
-        if state.start_offset < partition.log_start_offset:
-            state.skip([(state.start_offset, partition.log_start_offset)])
+        log_start = partition.log_start_offset
+        if state.start_offset < log_start and (count := state.skip_deleted(log_start)):
+            self._warn(f"skips {count} offsets before {log_start}: they were deleted before they were done")
         offset, delivery = state.next_offset, None
         end = partition.last_stable_offset if state.rules.is_committed_only else partition.high_watermark
         if offset is not None and offset < end:
@@ -198,9 +202,12 @@ class LedQueue:
 
     def _report(self, what: str, error: KafkaError) -> None:
         self._parts.counts.failures += 1
+        self._warn(f"{what}: {error}")
+
+    def _warn(self, text: str) -> None:
         more = self._parts.lines.take(self._monotonic())
         if more is not None:
-            logger.warning("%s %s: %s%s", self, what, error, more)
+            logger.warning("%s %s%s", self, text, more)
 
     async def _load(self, latest: int) -> None:
         """``latest`` is where the log ended when the first fetch came."""
@@ -283,6 +290,13 @@ class LedQueue:
         """Do what the state calls for now."""
         state = self.state
         assert state is not None
+        if state.given_up:
+            ranges, state.given_up = state.given_up, []
+            count, topic = sum(last + 1 - first for first, last in ranges), state.rules.dead_letter_topic
+            self._warn(
+                f"gives up {count} of the records at offsets {ranges[0][0]} to {ranges[-1][1]} after "
+                f"{state.rules.delivery_limit} deliveries, and {f'moves them to {topic}' if topic else 'skips them'}"
+            )
         if state.has_changed and self._in_write is None:
             self._in_write = []
             self._write_in(GATHERING_TURNS)

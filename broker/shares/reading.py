@@ -1,4 +1,4 @@
-"""Finds the batches that a member gets. Only their headers are read, and a local file's bytes are never copied."""
+"""Finds the batches that a member gets. Unless one is cut, only their headers are read, and no file is copied."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
+from walrusmq.broker.shares.batch_cuts import BatchCuts
 from walrusmq.broker.shares.share_partition import SharePartition
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
@@ -45,7 +46,7 @@ class Wish(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """Whole batches, and the ranges in them that were acquired. A region's handle is pinned."""
+    """Batches, and the ranges in them that were acquired. A region's handle is pinned."""
 
     records: FileRegion | bytes
     acquired: list[tuple[int, int, int]]
@@ -71,6 +72,7 @@ class _Walk:
 
     ends: list[int] = field(default_factory=list)
     positions: list[int] = field(default_factory=list)
+    headers: list[BatchHeader] = field(default_factory=list)
     holes: list[tuple[int, int]] = field(default_factory=list)
 
 
@@ -80,6 +82,7 @@ class Reader:
     def __init__(self) -> None:
         self._kept: OrderedDict[Partition, list[_Piece]] = OrderedDict()
         self._kept_bytes = 0
+        self._cuts = BatchCuts()
 
     def deliver(self, partition: Partition, state: SharePartition, wish: Wish, now_ms: int) -> Delivery | None:
         """Read once, and acquire records. None if there are none now, or if the read only found offsets to skip.
@@ -107,8 +110,16 @@ class Reader:
                 records.handle.unpin()
         if not acquired:
             return None
-        start = walk.positions[bisect_right(walk.ends, acquired[0][0])]
-        end = walk.positions[bisect_right(walk.ends, acquired[-1][1]) + 1]
+        first, last = bisect_right(walk.ends, acquired[0][0]), bisect_right(walk.ends, acquired[-1][1])
+        start, end = walk.positions[first], walk.positions[last + 1]
+        if first == last:
+            read = partial(_bytes_between, partition, records, start, end)
+            key = partition.topic_id, partition.index
+            cut = self._cuts.cut(key, walk.headers[first], read, acquired[0][0], acquired[-1][1])
+            if cut is not None and len(cut) <= max(end - start, wish.max_bytes):
+                if isinstance(records, FileRegion):
+                    records.handle.unpin()
+                return Delivery(cut, acquired)
         if isinstance(records, FileRegion):
             records.position, records.size = start, end - start
             return Delivery(records, acquired)
@@ -170,10 +181,11 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
         hole_end = end if is_hole else first
         if hole_end > covered:
             holes.append((covered, hole_end))
-            window_end += hole_end - covered if covered == state.start_offset else 0
+            window_end += max(hole_end - max(covered, state.end_offset), 0)
             reach = max(reach, min(reach + hole_end - covered, window_end))
         ends.append(covered := end)
         positions.append(at)
+        walk.headers.append(header)
         position = at + batch_bytes
         if end >= reach or len(ends) >= MAX_BATCHES_PER_READ:
             break
@@ -191,6 +203,15 @@ def _headers(partition: Partition, piece: _Piece, offset: int) -> Iterable[tuple
         return scan_headers(read, records.position, records.position + records.size)
     start = piece.resume[1] if piece.resume is not None and piece.resume[0] <= offset else 0
     return scan_headers(lambda size, at: records[at : at + size], start, len(records))
+
+
+def _bytes_between(partition: Partition, records: FileRegion | bytes, start: int, end: int) -> bytes:
+    if not isinstance(records, FileRegion):
+        return records[start:end]
+    try:
+        return partition.shared.files.pread(records.handle.fd, end - start, start)
+    except OSError as error:
+        raise KafkaStorageError(f"{partition} can't be read: {error}") from error
 
 
 def _by_producer(aborts: Sequence[Abort]) -> dict[int, list[Abort]]:

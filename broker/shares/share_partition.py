@@ -79,6 +79,7 @@ class Counts:
     verdicts: Counter[Verdict] = field(default_factory=Counter)
     expired: int = 0
     exhausted: int = 0
+    deleted: int = 0
     dead_letters: int = 0
     failures: int = 0
     """Not of records: tries to load, to store or to write dead letters."""
@@ -125,7 +126,8 @@ class SharePartition:
     """One group's state of one partition. Changes apply at once; `stored` says what must survive."""
 
     __slots__ = (
-        "_counts", "_first_available", "_runs", "end_offset", "has_changed", "has_dead", "rules", "start_offset",
+        "_counts", "_done_count", "_first_available", "_runs", "end_offset", "given_up", "has_changed", "has_dead",
+        "rules", "start_offset",
     )  # fmt: skip
 
     def __init__(self, start_offset: int, stored: Iterable[StoredRun], rules: Rules, counts: Counts) -> None:
@@ -135,7 +137,11 @@ class SharePartition:
         """Whether there is something new to store. The caller clears it."""
         self.has_dead = False
         """Whether records wait for their dead letters."""
+        self.given_up: list[tuple[int, int]] = []
+        """First and last offset of what has reached the delivery limit. The caller reports and clears it."""
         self._counts = counts
+        self._done_count = 0
+        """How many offsets of the runs are done."""
         self._runs: list[Run] = []
         self._first_available: int | None = None
         for first, last, number, deliveries in stored:
@@ -159,8 +165,11 @@ class SharePartition:
 
     @property
     def window_end(self) -> int:
-        """No batch that begins here or later is delivered, until the start offset moves."""
-        return self.start_offset + self.rules.window
+        """No batch that begins here or later is delivered, until more is done.
+
+        The window counts only unfinished records, so that a slow one doesn't hold up those behind it.
+        """
+        return self.start_offset + self._done_count + self.rules.window
 
     @property
     def next_offset(self) -> int | None:
@@ -192,7 +201,7 @@ class SharePartition:
         Without ``max_records``, ``end`` is where a batch ends, and may lie beyond the window.
         """
         if self.end_offset < self.window_end:
-            reach = 0 if max_records is not None else self.start_offset + MAX_BATCH_REACH
+            reach = 0 if max_records is not None else self.start_offset + self._done_count + MAX_BATCH_REACH
             self._extend(min(end, max(reach, self.window_end)), AVAILABLE)
         left = MAX_WINDOW if max_records is None else max_records
         acquired: list[tuple[int, int, int]] = []
@@ -238,6 +247,14 @@ class SharePartition:
                 if run.state is AVAILABLE:
                     run.state, run.deliveries, self.has_changed = DONE, 0, True
         self._tidy()
+
+    def skip_deleted(self, log_start_offset: int) -> int:
+        """Finish the available offsets that the log has deleted. Returns how many there were."""
+        done_before = self.start_offset + self._done_count
+        self.skip([(self.start_offset, log_start_offset)])
+        count = self.start_offset + self._done_count - done_before
+        self._counts.deleted += count
+        return count
 
     def cut_at(self, log_end_offset: int) -> None:
         """Forget the offsets that the log doesn't have. New records will get them."""
@@ -340,6 +357,7 @@ class SharePartition:
     def _give_back(self, run: Run) -> None:
         if run.deliveries >= self.rules.delivery_limit:
             self._counts.exhausted += run.end - run.first
+            self.given_up.append((run.first, run.end - 1))
             self._finish(run, EXHAUSTED)
         else:
             run.state, run.holder, run.expires_ms, self.has_changed = AVAILABLE, "", 0, True
@@ -393,9 +411,11 @@ class SharePartition:
                 runs.append(last := run)
         if last is not None and last.state is AVAILABLE and not last.deliveries:
             self.end_offset = runs.pop().first
-        self._runs, self._first_available, self.has_dead = runs, None, False
+        self._runs, self._first_available, self.has_dead, self._done_count = runs, None, False, 0
         for run in reversed(runs):
             if run.state is AVAILABLE:
                 self._first_available = run.first
+            elif run.state is DONE:
+                self._done_count += run.end - run.first
             elif run.state is EXHAUSTED or run.state is REJECTED:
                 self.has_dead = True

@@ -37,6 +37,8 @@ from walrusmq.broker.shares.group_rules import duration_ms
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages import alter_share_group_offsets as altering
 from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
 
@@ -424,3 +426,75 @@ async def test_made_up_group_ids_leave_nothing_behind(node: Node) -> None:
             await a.fetch(topics=[])
             assert (await a.fetch(group_id="g" * 256, share_session_epoch=0)).error_code == ErrorCode.INVALID_REQUEST
     assert len(node.services.shares().rules._cached) == 1
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])
+async def test_a_job_from_a_large_batch_comes_without_the_others(node: Node, codec: Codec) -> None:
+    values = [b"job %d" % number for number in range(300)]
+    async with await Wire.to(node) as wire, await Sharer.at(node) as a:
+        await wire.ask(produce("t", batch_of(*values, codec=codec)), 9)
+        for offsets in (range(1), range(1, 4), range(4, 300)):
+            response = await a.fetch(max_wait_ms=FOREVER_MS, max_records=len(offsets), share_acquire_mode=1)
+            assert acquired(response) == [(offset, values[offset], 1) for offset in offsets]
+            (batch,) = decode_batches(parts_of(response)[0].records)
+            assert len(batch.records) == (len(offsets) if len(offsets) < 150 else 300)
+        again = await a.fetch((2, 2, RELEASE), max_wait_ms=FOREVER_MS, max_records=1, share_acquire_mode=1)
+        assert acquired(again) == [(2, values[2], 2)]
+
+
+async def test_a_topic_that_is_created_while_a_member_waits_for_it_is_read_from_its_first_record(node: Node) -> None:
+    await share_group([node], "idle", share_auto_offset_reset="latest")
+    await configure([node], share_auto_offset_reset="latest")
+    async with await Wire.to(node) as wire:
+        await wire.ask(ShareGroupHeartbeatRequest(group_id=GROUP, member_id="a", subscribed_topic_names=["t"]), 1)
+        await wire.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=5000), 5)
+        await create_topic(wire, "t", 2)
+    for index in (0, 1):
+        await put([node], "t", b"first", partition=index)
+        async with await Sharer.at(node, partitions=[index]) as a, await Sharer.at(node, group="idle") as late:
+            assert acquired(await a.fetch()) == [(0, b"first", 1)]
+            assert acquired(await late.fetch()) == []
+
+
+async def test_what_is_given_up_or_deleted_before_it_is_done_is_counted_and_logged(
+    node: Node, caplog, monkeypatch
+) -> None:
+    await configure([node], share_delivery_count_limit=2)
+    await put([node], "t", b"poison")
+    async with await Sharer.at(node) as a, await Wire.to(node) as wire:
+        monkeypatch.setattr(type(node.services.shares()._parts.lines), "take", lambda *_: "")
+        for _ in range(2):
+            await a.take(1)
+            node.services.shares().expire_locks(GROUP)
+        await put([node], "t", b"1", b"2", b"3")
+        topic = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(partition_index=0, offset=3)])
+        await wire.ask(DeleteRecordsRequest(topics=[topic], timeout_ms=5000), 2)
+        assert await a.take(1) == [(3, b"3", 1)]
+    counts = node.services.shares().counts
+    assert (counts.exhausted, counts.deleted) == (1, 2)
+    assert "gives up 1 of the records at offsets 0 to 0 after 2 deliveries, and skips them" in caplog.text
+    assert "skips 2 offsets before 3" in caplog.text
+
+
+async def test_a_dead_letter_waits_until_the_rejection_is_stored(node: Node, monkeypatch) -> None:
+    async with await Wire.to(node) as wire:
+        await create_topic(wire, "dlq.t", errors_deadletterqueue_group_enable="true")
+    await configure([node], errors_deadletterqueue_topic_name="dlq.t")
+    await put([node], "t", b"0")
+    store, deliveries, held, letters = node.services.share_store(), node.services.shares(), [], []
+    write, write_letters = store.write, deliveries._parts.letters.write
+    monkeypatch.setattr(
+        deliveries._parts.letters, "write", lambda *given: letters.append(given) or write_letters(*given)
+    )
+    async with await Sharer.at(node) as a:
+        await a.take(1)
+        with monkeypatch.context() as patch:
+            patch.setattr(store, "write", lambda *given: held.append(given))
+            rejecting = asyncio.create_task(a.acknowledge((0, 0, REJECT)))
+            await until(lambda: held)
+            for _ in range(20):
+                await asyncio.sleep(0)
+            assert not letters
+        write(*held[0])
+        assert await rejecting == OK
+        await until(lambda: deliveries.counts.dead_letters == 1)

@@ -35,6 +35,16 @@ def test_a_batch_may_pass_the_window_but_a_record_limit_may_not() -> None:
     assert fresh().acquire("a", 1_000_000, None, 0) == [(0, MAX_BATCH_REACH - 1, 1)]
 
 
+def test_a_slow_record_takes_one_place_in_the_window_however_many_pass_it() -> None:
+    state = fresh()
+    assert state.acquire("slow", 1, None, 0) == [(0, 0, 1)]
+    for first in range(1, 10_000, 99):
+        assert state.acquire("quick", 1_000_000, 500, 0) == [(first, first + 98, 1)]
+        assert state.next_offset is None
+        state.acknowledge("quick", [(first, first + 99, Verdict.ACCEPT)], 0)
+    assert (state.start_offset, len(state.stored())) == (0, 1)
+
+
 def test_records_that_keep_coming_back_go_out_in_smaller_numbers_and_at_last_alone() -> None:
     state, deliveries = fresh(), []
     for _ in range(7):
@@ -128,7 +138,10 @@ class World:
         state, model, offset = self.state, self.model, self.state.next_offset
         available = [at for at, each in enumerate(model.entries) if each.state is State.AVAILABLE]
         if offset is None or offset >= self.SIZE:
-            assert not available or available[0] >= model.start + self.rules.window
+            assert (
+                not available
+                or sum(it.state is not State.DONE for it in model.entries[: available[0]]) >= self.rules.window
+            )
             return
         assert offset == available[0]
         wanted, is_strict = self.chance.randint(1, 12), self.chance.random() < 0.5

@@ -1,0 +1,109 @@
+"""Cuts the acquired records out of a large batch, so that a worker doesn't get all of it with each job."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+
+from walrusmq.protocol.errors import InvalidRecord, KafkaError
+from walrusmq.protocol.records.compression import Codec
+from walrusmq.protocol.records.header import BatchHeader
+from walrusmq.protocol.records.record_bytes import pack, unpack
+from walrusmq.protocol.records.varints import read_varint
+
+#: A batch below both sizes is sent whole: that costs less than cutting it.
+MIN_BYTES = 4096
+MIN_RECORDS = 64
+#: So is one that unpacks to more than this, which would hold up the event loop.
+MAX_BYTES = 1 << 21
+#: How many more of a batch's records one fetch looks at. Each takes about a microsecond.
+RECORDS_PER_FETCH = 4000
+#: The limit on the unpacked batches that a node keeps.
+MAX_KEPT_BYTES = 1 << 25
+#: The memory for a kept batch without its records.
+BATCH_BYTES = 2000
+
+
+class _Unpacked:
+    """A batch's records, and the places of those that have been looked at."""
+
+    def __init__(self, batch: bytes) -> None:
+        """Raises KafkaError."""
+        self._header, self._records = unpack(batch, MAX_BYTES)
+        self._deltas, self._starts = array("i"), array("i", [0])
+        self.size_bytes = 2 * len(self._records)
+        """Including the places, which take about as much as the smallest records."""
+
+    def cut(self, first_offset: int, last_offset: int) -> bytes | None:
+        """None if it has no such records, or they lie too far ahead for now. Raises InvalidRecord."""
+        header, deltas, starts = self._header, self._deltas, self._starts
+        last_delta, looks_left = last_offset - header.base_offset, RECORDS_PER_FETCH
+        while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):
+            if not looks_left:
+                return None
+            self._look_at_next()
+            looks_left -= 1
+        first, end = bisect_left(deltas, first_offset - header.base_offset), bisect_right(deltas, last_delta)
+        records = self._records[starts[first] : starts[end]]
+        return bytes(pack(header._replace(record_count=end - first), records, Codec.NONE)) if records else None
+
+    def _look_at_next(self) -> None:
+        """Unlike `walk`, this skips a record's headers, of which there may be very many."""
+        records, deltas = self._records, self._deltas
+        try:
+            length, at = read_varint(records, self._starts[-1])
+            delta, after = read_varint(records, read_varint(records, at + 1)[1])  # after attributes and timestamp
+        except IndexError:
+            raise InvalidRecord("the last record is truncated") from None
+        is_in_order = (deltas[-1] if deltas else -1) < delta <= self._header.last_offset_delta
+        if not (is_in_order and after < at + length <= len(records)):
+            raise InvalidRecord(f"record {len(deltas)} has a wrong length or number")
+        deltas.append(delta)
+        self._starts.append(at + length)
+
+
+class BatchCuts:
+    """One per node. It keeps the batches that were cut last, since the next fetch takes the next records.
+
+    A cut keeps the batch's header with its range of offsets, like a batch that compaction has thinned out.
+    """
+
+    def __init__(self) -> None:
+        self._kept: OrderedDict[Hashable, _Unpacked | None] = OrderedDict()
+        """None for a batch that can't be cut."""
+        self._kept_bytes = 0
+
+    def cut(
+        self, partition_key: Hashable, header: BatchHeader, read: Callable[[], bytes], first: int, last: int
+    ) -> bytes | None:
+        """An uncompressed batch with the records of these offsets, or None if the whole batch is to be sent.
+
+        That includes a batch that can't be read here: its client reports what is wrong with it.
+        """
+        is_small = header.size_bytes < MIN_BYTES and header.record_count < MIN_RECORDS
+        if is_small or header.size_bytes > MAX_BYTES or 2 * (last + 1 - first) > header.record_count:
+            return None
+        key = partition_key, header.base_offset, header.crc
+        try:
+            if key not in self._kept:
+                self._keep(key, _Unpacked(read()))
+            self._kept.move_to_end(key)
+            unpacked = self._kept[key]
+            return None if unpacked is None else unpacked.cut(first, last)
+        except KafkaError:
+            self._keep(key, None)
+            return None
+
+    def _keep(self, key: Hashable, unpacked: _Unpacked | None) -> None:
+        if key in self._kept:
+            self._kept_bytes -= _bytes_of(self._kept.pop(key))
+        self._kept_bytes += _bytes_of(unpacked)
+        while self._kept and self._kept_bytes > MAX_KEPT_BYTES:
+            self._kept_bytes -= _bytes_of(self._kept.popitem(last=False)[1])
+        self._kept[key] = unpacked
+
+
+def _bytes_of(unpacked: _Unpacked | None) -> int:
+    return BATCH_BYTES + (0 if unpacked is None else unpacked.size_bytes)
