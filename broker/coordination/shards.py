@@ -13,7 +13,14 @@ from walrusmq.broker.coordination.effects import Alarm, Effect, Reply, Send, Sha
 from walrusmq.broker.coordination.records import UnknownRecord
 from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog, UnknownOutcome
-from walrusmq.broker.metadata.commands import CreateTopic, DeleteTopic, EndSession, RegisterNode, RolloverSegment
+from walrusmq.broker.metadata.commands import (
+    SNAPSHOTS_LEVEL,
+    CreateTopic,
+    DeleteTopic,
+    EndSession,
+    RegisterNode,
+    RolloverSegment,
+)
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
@@ -76,6 +83,7 @@ class Shards(Generic[S]):
         """``new_shard`` makes an empty shard for a partition's index."""
         self.log = log
         self._new_shard = new_shard
+        self._image = parts.image
         self._clock = parts.clock
         self._slicer = parts.slicer
         self._settings = parts.settings
@@ -371,7 +379,9 @@ class Shards(Generic[S]):
         await self._slicer.run(shard.loaded(self.now_ms()))
 
     def _snapshot_if_due(self, tenure: _Tenure[S]) -> None:
-        if not (tenure.is_writing_snapshot or tenure.is_over) and tenure.shard is not None and tenure.snapshots.is_due:
+        if tenure.is_writing_snapshot or tenure.is_over or self._image.feature_level < SNAPSHOTS_LEVEL:
+            return
+        if tenure.shard is not None and tenure.snapshots.is_due:
             tenure.is_writing_snapshot = True
             name = f"{self.log.name}/{tenure.shard.index}"
             self._tasks.run(self._write_snapshot(name, tenure), f"writing a snapshot of {name}")

@@ -4,7 +4,7 @@ A snapshot has the `LiveRecords` before some offset, its *start*. It is appended
 copied and stored like the rest. The other records from its start on are its *tail*.
 
 A snapshot is computed from the log alone, and the log stays complete without it. So one that is unfinished or doubtful
-is ignored, and a node that doesn't know snapshots skips them.
+is ignored.
 """
 
 from __future__ import annotations
@@ -143,7 +143,8 @@ class Snapshots:
 
     async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:
         """None if a record is missing from the snapshot's start on: it may have been a tombstone or a marker."""
-        stored, parts, next_offset = Stored(start_offset=snapshot.start_offset), [], snapshot.start_offset
+        stored, next_offset = Stored(start_offset=snapshot.start_offset), snapshot.start_offset
+        parts: list[bytes] = []
         early: list[RecordBatch] | None = []
         """What was appended before the last part. It waits for the snapshot."""
         async for batch in self._log.read(self._index, next_offset, end_offset):

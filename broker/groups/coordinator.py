@@ -21,7 +21,7 @@ from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import CreatePartitions, CreateTopic, DeleteTopic
+from walrusmq.broker.metadata.commands import SNAPSHOTS_LEVEL, CreatePartitions, CreateTopic, DeleteTopic
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -263,7 +263,7 @@ class GroupCoordinator:
 
     async def store_silent_members(self) -> None:
         """See ``silent_members``."""
-        for shard in self.shards.loaded:
+        for shard in self.shards.loaded if self._image.feature_level >= SNAPSHOTS_LEVEL else ():
             await self._slicer.run(shard.silent.check(self.now_ms()))
             self.shards.act(shard)
 

@@ -37,5 +37,5 @@ class TransactionSettings(StoreSettings):
         Integer(1 << 20, MAX_INT64),
         268_435_456,
         "The memory for transactional ids and their open transactions. Clients at one address may use at most half of "
-        "what the others leave free.",
+        "what the others leave free. Beyond that, the ids that have been idle longest are forgotten.",
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -14,7 +15,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.transactions import transaction as rules
-from walrusmq.broker.transactions.shard import Request, Rule, TransactionShard
+from walrusmq.broker.transactions.shard import NoRoom, Request, Rule, TransactionShard
 from walrusmq.broker.transactions.transaction import (
     NOBODY,
     TRANSACTION_RECORDS,
@@ -37,7 +38,7 @@ from walrusmq.protocol.errors import (
     TransactionalIdNotFound,
 )
 from walrusmq.runtime.shares import Shares
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.runtime.waits import Deadlines, Deferred
 
@@ -47,7 +48,10 @@ logger = logging.getLogger("walrusmq.transactions")
 MAX_ID_LENGTH = 1000
 #: How many expired ids are removed together.
 REMOVALS_PER_BATCH = 200
-#: Refusals for want of room are logged at most this often.
+#: To make room, this part of the idle ids is forgotten at once, up to a limit. Finding them takes a pass over all ids.
+EVICTED_PART = 16
+MAX_EVICTED = 2000
+#: A lack of room is logged at most this often.
 WARNING_PAUSE_MS = 60_000
 FOREVER_MS = 2**63 - 1
 
@@ -80,7 +84,8 @@ class TransactionCoordinator:
         self._slicer = parts.slicer
         self._new_producer_id = new_producer_id
         self._tasks = Tasks(logger)
-        self._warn_from_ms = 0
+        self._evictions = SharedWork()
+        self._warn_from_ms: dict[str, int] = {}
         self.memory = Shares(settings.max_transactions_bytes)
         self.counts: Counter[str] = Counter()
         """The transactions that were ``committed``, ``aborted`` or ``timed_out`` since startup."""
@@ -108,6 +113,7 @@ class TransactionCoordinator:
         self._image.unsubscribe(self._follow)
         await self.shards.stop()
         await self._tasks.end()
+        await self._evictions.end()
 
     def catch_up(self) -> None:
         """Catch up after a snapshot replaced the image."""
@@ -202,7 +208,19 @@ class TransactionCoordinator:
             if known is not None and is_ongoing and all(known.includes(*each) for each in partitions):
                 answer(known)  # even during a write: the marker will have this number
             else:
-                self._submit(transactional_id, Request(rule, None)).when_done(answer)
+                self._submit(transactional_id, Request(rule, None)).when_done(submitted)
+
+        def submitted(outcome: Transaction | KafkaError) -> None:
+            if isinstance(outcome, NoRoom):
+                self._tasks.run(ask_with_more_room(), "making room for a transaction")
+            else:
+                answer(outcome)
+
+        async def ask_with_more_room() -> None:
+            try:
+                answer(await self._ask(transactional_id, rule, None))
+            except KafkaError as error:
+                answer(error)
 
         async def submit_after_load() -> None:
             await self.shards.wait_for_load(transactional_id)
@@ -285,12 +303,42 @@ class TransactionCoordinator:
         since_ms = self.shards.now_ms() - self._settings.transactional_id_expiration_ms
         for shard in self.shards.loaded:
             idle = [key async for key in self._slicer.each(shard.ids) if shard.is_idle(key, since_ms)]
-            try:
-                for keys in batches(idle, REMOVALS_PER_BATCH):
-                    await self._remove(shard, keys, since_ms)
-                    await self._slicer.next()
-            except KafkaError as error:
-                logger.warning("expired transactional ids couldn't be removed: %s", error)
+            await self._forget(shard, idle, since_ms)
+
+    async def _make_room(self, refusal: NoRoom) -> None:
+        await self._evictions.outcome(refusal.owner, partial(self._evict, refusal))
+
+    async def _evict(self, refusal: NoRoom) -> None:
+        """Forget the ids that have been idle longest. Those of addresses that hold less than this one are safe."""
+        oldest: list[tuple[int, str, int]] = []
+        """A heap whose first id is the newest."""
+        count, held_bytes = 0, self.memory.held_by(refusal.owner)
+        shards = {shard.index: shard for shard in self.shards.loaded}
+        for shard in shards.values():
+            async for key in self._slicer.each(shard.ids):
+                if shard.is_idle(key, FOREVER_MS) and (stored := shard.get(key)) is not None:
+                    owner = shard.owner_of(key)
+                    if not owner or self.memory.held_by(owner) >= held_bytes:
+                        count += 1
+                        add = heapq.heappush if len(oldest) < MAX_EVICTED else heapq.heappushpop
+                        add(oldest, (-stored.updated_ms, key, shard.index))
+        chosen = sorted(oldest, reverse=True)[: -(-count // EVICTED_PART)]
+        if chosen:
+            since_ms = -chosen[-1][0]
+            idle_s = (self.shards.now_ms() - since_ms) // 1000
+            self._warn(
+                "forgetting the transactional ids that have been idle longest", f"{idle_s} s or more, since {refusal}"
+            )
+            for index, shard in shards.items():
+                await self._forget(shard, [key for _, key, at in chosen if at == index], since_ms)
+
+    async def _forget(self, shard: TransactionShard, keys: Sequence[str], since_ms: int) -> None:
+        try:
+            for some in batches(keys, REMOVALS_PER_BATCH):
+                await self._remove(shard, some, since_ms)
+                await self._slicer.next()
+        except KafkaError as error:
+            logger.warning("idle transactional ids couldn't be removed: %s", error)
 
     async def _remove(self, shard: TransactionShard, keys: Sequence[str], since_ms: int) -> None:
         to = self.shards.waiting(shard, _moved())
@@ -335,6 +383,9 @@ class TransactionCoordinator:
         if client is not None:
             request.host, request.connected_ms = client.host, self.shards.time_ms(client.connected_s)
         outcome: Transaction | KafkaError = await self._submit(key, request).wait()
+        if isinstance(outcome, NoRoom):
+            await self._make_room(outcome)
+            outcome = await self._submit(key, request).wait()
         if isinstance(outcome, KafkaError):
             self._note_refusal(outcome)
             raise outcome
@@ -361,9 +412,13 @@ class TransactionCoordinator:
 
     def _note_refusal(self, error: KafkaError) -> None:
         """Log a limit's refusal, because no response has a field for its text."""
-        if isinstance(error, PolicyViolation) and self.shards.now_ms() >= self._warn_from_ms:
-            self._warn_from_ms = self.shards.now_ms() + WARNING_PAUSE_MS
-            logger.warning("refusing a transactional producer: %s", error)
+        if isinstance(error, PolicyViolation):
+            self._warn("refusing a transactional producer", str(error))
+
+    def _warn(self, what: str, why: str) -> None:
+        if self.shards.now_ms() >= self._warn_from_ms.get(what, 0):
+            self._warn_from_ms[what] = self.shards.now_ms() + WARNING_PAUSE_MS
+            logger.warning("%s: %s", what, why)
 
     def _new_shard(self, index: int) -> TransactionShard:
         max_record_bytes = self._settings.message_max_bytes

@@ -49,6 +49,13 @@ Rule = Callable[[Transaction | None, int], Transaction]
 """Takes the stored state and the time. See ``transaction``."""
 
 
+class NoRoom(PolicyViolation):
+    """``max.transactions.bytes`` allows an address no more. Forgetting idle ids may make room."""
+
+    owner = ""
+    """Whose share of the memory is full."""
+
+
 @dataclass(slots=True)
 class Request:
     """Something that a client or a partition's leader asks of an id."""
@@ -188,6 +195,10 @@ class TransactionShard:
             return False
         return not entry.stored.is_open and entry.stored.updated_ms <= since_ms
 
+    def owner_of(self, key: str) -> str:
+        """The address that is charged for an id. Empty if the id hasn't changed since it was loaded."""
+        return self._entries[key].host
+
     def _run(self, key: str, entry: _Entry, request: Request, now_ms: int) -> bool:
         """Answer a request, or begin its write. Returns False if it must wait."""
         if entry.is_writing:
@@ -232,8 +243,12 @@ class TransactionShard:
 
     def _check_room(self, owner: str, more_bytes: int) -> None:
         if not self._memory.has_room(owner, more_bytes):
-            held_mb = self._memory.held_by(owner) >> 20
-            raise PolicyViolation(f"transactions from {owner} hold {held_mb} MB: max.transactions.bytes allows no more")
+            error = NoRoom(
+                f"transactions from {owner} hold {self._memory.held_by(owner):,} of the {self._memory.used:,} bytes in "
+                f"use, and max.transactions.bytes is {self._memory.capacity:,}"
+            )
+            error.owner = owner
+            raise error
 
     def _write(self, key: str, entry: _Entry, wanted: Transaction, request: Request | None) -> None:
         entry.is_writing = True

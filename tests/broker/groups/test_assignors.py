@@ -4,6 +4,7 @@ from collections import Counter
 import pytest
 from support.seeds import seeds
 
+from walrusmq.broker.groups import assignors
 from walrusmq.broker.groups.assignors import ASSIGNORS, Subscriber, by_range, shared, uniform
 from walrusmq.runtime.time_slicer import run_to_end
 
@@ -62,17 +63,24 @@ def test_range_gives_the_same_numbers_of_each_topic_and_keeps_the_members_order(
 
 
 @pytest.mark.parametrize("seed", seeds(20, 2000))
-def test_a_share_group_uses_every_member_and_every_partition_evenly(seed):
+def test_a_share_group_beyond_the_limit_uses_every_member_and_every_partition_evenly(seed, monkeypatch):
     chance, target = random.Random(seed), []
+    monkeypatch.setattr(assignors, "MAX_SHARED_PAIRS", limit := chance.choice([1, 100]))
     for _ in range(10):
         sizes = random_sizes(chance)
         subscriptions = [list(sizes)] * chance.randint(1, 40)
         target = assign(shared, subscriptions, sizes, target)
         sharers, loads = Counter(each for own in target for each in own), [len(own) for own in target]
         assert set(sharers) == {(topic, index) for topic, size in sizes.items() for index in range(size)}
-        assert set(sharers.values()) == {-(-len(target) // len(sharers))}
+        assert set(sharers.values()) == {min(len(target), max(limit // len(sharers), -(-len(target) // len(sharers))))}
         assert max(loads) - 1 <= min(loads) > 0
         assert assign(shared, subscriptions, sizes, target) == target
+
+
+@pytest.mark.parametrize(("members", "partitions"), [(2, 2), (3, 50), (200, 100)])
+def test_each_member_of_a_share_group_gets_all_partitions(members, partitions):
+    target = assign(shared, [[b"a"]] * members, {b"a": partitions})
+    assert target == [{(b"a", index) for index in range(partitions)}] * members
 
 
 def test_members_of_a_share_group_get_only_their_own_topics():

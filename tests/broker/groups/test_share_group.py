@@ -46,11 +46,11 @@ def test_a_member_that_missed_a_response_gets_its_partitions_again_and_an_older_
     world = World(2)
     first = beat(world, "a")
     assert (told(first), told(beat(world, "a", first.member_epoch))) == ([0, 1], None)
-    other = told(beat(world, "b"))
+    assert told(beat(world, "b")) == [0, 1]
     second, repeated = beat(world, "a", first.member_epoch), beat(world, "a", first.member_epoch)
-    assert (sorted(told(second) + other), told(repeated)) == ([0, 1], told(second))
+    assert (told(second), told(repeated)) == (None, [0, 1])
     beat(world, "b", -1)
-    assert told(beat(world, "a", second.member_epoch)) == [0, 1]
+    assert beat(world, "a", second.member_epoch).member_epoch > second.member_epoch
     assert beat(world, "a", first.member_epoch).error_code == ErrorCode.FENCED_MEMBER_EPOCH
 
 

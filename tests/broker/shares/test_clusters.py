@@ -119,6 +119,19 @@ async def test_records_on_another_node_are_read_once_for_many_fetches_and_copied
     assert [each.value for each in batch.records] == [b"5"]
 
 
+async def test_a_committed_group_does_not_use_what_another_group_has_read_from_another_node(nodes: Nodes) -> None:
+    await create(nodes, "t", [1])
+    await share_group(nodes, "committed", share_isolation_level="read_committed")
+    producer = await WireProducer(Route(nodes), adds=True).init()
+    await producer.put("t", b"aborted")
+    await producer.end(commits=False)
+    await put(nodes, "t", b"plain")
+    await roll(nodes, "t", 2)
+    async with await Sharer.at(nodes[1]) as a, await Sharer.at(nodes[1], group="committed") as b:
+        assert [value for _, value, _ in await a.take(2)] == [b"aborted", b"plain"]
+        assert [value for _, value, _ in await b.take(1)] == [b"plain"]
+
+
 async def test_a_leader_without_its_lease_neither_delivers_nor_renews(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -204,9 +204,8 @@ async def test_gaps_of_compaction_count_as_done_even_if_they_are_wider_than_the_
         await roll([node], "t", node.node_id)
         await until(lambda: node.image.topics_by_name["t"].partitions[0].sealed[0].generation)
         async with await Sharer.at(node) as a:
-            assert await a.take(1) == [(0, b"first", 1)]
+            assert await a.take(2) == [(0, b"first", 1), (301, b"same", 1)]
             assert await a.acknowledge((0, 0, ACCEPT)) == OK
-            assert await a.take(1) == [(301, b"same", 1)]
             assert backlogs(node) == [(1, 1)]
 
 

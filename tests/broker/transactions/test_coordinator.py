@@ -19,9 +19,9 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.transactions import transaction as rules
-from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH
+from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH, Client
 from walrusmq.broker.transactions.transaction import State
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, PolicyViolation
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -363,17 +363,47 @@ async def test_idle_ids_expire_and_give_their_memory_back(tmp_path: Path) -> Non
         assert coordinator.memory.used == 0
 
 
-async def test_too_many_ids_are_refused_and_the_known_ones_go_on(
+async def test_the_ids_that_have_been_idle_longest_make_room_for_new_ones(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with node_with_topic(tmp_path, max_transactions_bytes=1 << 20, fsync="never") as (node, wire):
-        first, count = await started(wire), 0
-        while (code := await TransactionalProducer(wire, f"{count:0{MAX_ID_LENGTH}}").init()) == 0:
-            count += 1
-        assert code == ErrorCode.POLICY_VIOLATION
-        assert 0.45 < node.services.transactions().memory.used / (1 << 20) <= 0.5
-        assert "max.transactions.bytes" in caplog.text
-        assert [await first.init(), await first.write("t", b"a"), await first.commit()] == [0, 0, 0]
+        idle, running, busy = [await started(wire, name) for name in ("idle", "running", "busy")]
+        assert await running.write("t", b"a") == 0
+        for count in range(400):
+            assert await TransactionalProducer(wire, f"{count:0{MAX_ID_LENGTH}}").init() == 0
+            if count % 100 == 0:
+                assert [await busy.write("t", b"b"), await busy.commit()] == [0, 0]
+        assert 0.45 < node.services.transactions().memory.used / (1 << 20) <= 0.51
+        assert "max.transactions.bytes is 1,048,576" in caplog.text
+        assert await running.commit() == 0
+        assert await idle.add("t", 0) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING]
+        assert [await idle.init(), await idle.write("t", b"a"), await idle.commit()] == [0, 0, 0]
+
+
+async def test_an_address_makes_room_with_its_own_ids_and_never_with_open_transactions(tmp_path: Path) -> None:
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        await started(wire, "small")
+        coordinator, other = node.services.transactions(), Client("/other", 0)
+        coordinator.memory.capacity = 20_000
+        for count in range(30):
+            await coordinator.initialize(f"short-{count}", rules.NOBODY, 60_000, other)
+        with pytest.raises(PolicyViolation):  # noqa: PT012
+            for count in range(30):
+                identity = await coordinator.initialize(f"open-{count}", rules.NOBODY, 60_000, other)
+                await coordinator.add(f"open-{count}", identity, {"t": [0]}, other)
+        names = {name for name, _ in await node.slicer.run(coordinator.transactions())}
+        assert names >= {"small", *(f"open-{each}" for each in range(count))} > {"small"}
+
+
+async def test_a_transaction_gets_room_when_many_addresses_have_filled_the_memory_with_ids(tmp_path: Path) -> None:
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        await started(wire, "first")
+        coordinator = node.services.transactions()
+        for count in range(40):
+            await coordinator.initialize(f"pod-{count}", rules.NOBODY, 60_000, Client(f"/pod-{count}", 0))
+        producer = await started(wire)
+        coordinator.memory.capacity = coordinator.memory.used
+        assert [await producer.write("t", b"a"), await producer.commit()] == [0, 0]
 
 
 async def test_bad_ids_and_timeouts_and_too_many_partitions_are_refused(
