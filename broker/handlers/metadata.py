@@ -18,7 +18,7 @@ from walrusmq.broker.handlers.needs import (
     in_handler,
 )
 from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
-from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL, CreateTopic
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -331,7 +331,7 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     for name in (each for each in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) if each in names):
         try:
             if name == TRANSACTIONS_TOPIC:
-                context.check_transactions_level()
+                context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
             await (node.groups() if name == OFFSETS_TOPIC else node.transactions()).leader_for(name)
         except KafkaError:  # the client asks again
             failed[name] = ErrorCode.LEADER_NOT_AVAILABLE
